@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { registerFrame, stampRequest } from '../../ts/proto/command-batch.js';
-import { FRAME } from '../../ts/proto/frame.js';
+import { FRAME, stampNeighbour } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { codeOf, putFrame, readFrame } from './frames.js';
 import { base64, of, place, until } from './shards.js';
@@ -96,9 +96,10 @@ test('who has never heard of the split is told so without a leader of the first 
   await until(sim, () => sim.process(one).host?.group.node.leader === 0, 'no leader');
   const session = Buffer.from(registerFrame(new Uint8Array(8).fill(7)));
   stampRequest(session, FRAME.write, 1, 5_000);
-  const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) =>
-    asker.send(one, frame),
-  );
+  const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
+    stampNeighbour(frame, 1);
+    return asker.send(one, frame);
+  });
   await until(sim, () => first.every((asked) => asker.answers.has(asked)), 'answers at once', 50);
   for (const asked of first)
     assert.equal(codeOf(asker.answers.get(asked) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');

@@ -15,7 +15,7 @@ import {
   WRITE_FRAME_HEADERS_AT,
   writeFrameDataAt,
 } from '../../ts/proto/command-batch.js';
-import { frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { frameBody, frameOf, neighbourOf, readFrameHeader, stampNeighbour } from '../../ts/proto/frame.js';
 import { CommandBatch } from '../../ts/proto/generated/command/command-batch.js';
 import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
 import { decodeReadHead, decodeReadKeys, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
@@ -69,13 +69,17 @@ test('a header comes back as it was written', () => {
   );
 });
 
-test('a header with unknown flags, or less than a header, is refused', () => {
-  const frame = Buffer.from(frameOf(1, 1, 1, 1, new Uint8Array(0)));
-  for (const at of [1, 2, 3]) {
-    const bad = Buffer.from(frame);
-    bad[at] = 1;
-    assert.throws(() => readFrameHeader(bad), { code: 'ERAFT_BAD_REQUEST' });
+test('a header names the neighbour of its shard, unless that does not fit', () => {
+  for (const neighbour of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
+    const frame = frameOf(255, 7, 8, 9, new Uint8Array(0));
+    stampNeighbour(frame, neighbour);
+    assert.equal(neighbourOf(frame), neighbour < 2 ** 24 ? neighbour : 0);
+    assert.deepEqual(readFrameHeader(frame), { kind: 255, group: 7, request: 8, deadlineMs: 9 });
   }
+});
+
+test('less than a header is refused', () => {
+  const frame = frameOf(1, 1, 1, 1, new Uint8Array(0));
   for (let n = 0; n < 16; n++)
     assert.throws(() => readFrameHeader(frame.subarray(0, n)), { code: 'ERAFT_BAD_REQUEST' });
 });

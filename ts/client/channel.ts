@@ -1,7 +1,7 @@
 // Requests and their answers over a link.
 import { EraftError } from '../base/errors.js';
 import { decodeError, decodeLeader } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
+import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbour, writeFrameHeader } from '../proto/frame.js';
 import type { Link, LinkEvents, LinkLimits } from './link.js';
 
 /** Waits for the answer to one frame. Exactly one of the three is called, unless the answer never comes while the link is up. */
@@ -66,8 +66,12 @@ export class Channel implements LinkEvents {
     return this.#lastReason;
   }
 
-  /** Stamps the frame's header and sends it. Only while the link is up; may be answered before it returns. */
-  send(frame: Uint8Array, kind: number, group: number, deadlineMs: number, awaiting: Awaiting): void {
+  /**
+   * Stamps the frame's header and sends it. Only while the link is up; may be answered before it returns.
+   *
+   * @param neighbour - of the shard that the frame was made for: any node refuses it if that shard has split since
+   */
+  send(frame: Uint8Array, kind: number, group: number, deadlineMs: number, awaiting: Awaiting, neighbour = 0): void {
     do {
       this.#request = this.#request === REQUEST_MAX ? 1 : this.#request + 1;
     } while (this.#awaiting.has(this.#request));
@@ -75,6 +79,7 @@ export class Channel implements LinkEvents {
     const patienceMs = deadlineMs - Math.min(deadlineMs / 10, REASON_MS);
     const stamped = Math.max(1, Math.min(Math.ceil(patienceMs), REQUEST_MAX));
     writeFrameHeader(frame, 0, kind, group, this.#request, stamped);
+    stampNeighbour(frame, neighbour);
     this.#awaiting.set(this.#request, awaiting);
     this.#link.send(frame);
   }

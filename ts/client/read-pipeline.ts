@@ -11,6 +11,7 @@ import { malformed } from '../proto/table.js';
 import { Backoff } from './backoff.js';
 import { type Awaiting, isAboutReplica } from './channel.js';
 import { mayRead, type ReadCall, type ReadPlace } from './read-call.js';
+import type { Shard } from './shards.js';
 import { Lane, type Traffic } from './traffic.js';
 import { keyEmpty, keyTooLarge, tooLarge } from './write-intake.js';
 import type { PipelineParts } from './write-pipeline.js';
@@ -42,12 +43,14 @@ export interface ReadBacklog {
 export interface ReadOwner {
   readonly backlog: ReadBacklog;
   readonly traffic: Traffic;
-  /** The group no longer has all of these keys. */
-  notHere(group: number, reads: readonly LooseRead[]): void;
+  /** The shard that these reads were sorted to has split. */
+  notHere(shard: Shard, reads: readonly LooseRead[]): void;
 }
 
 /** The reads of one future batch. */
 interface Gathering {
+  /** As it was known when they came. */
+  readonly shard: Shard;
   readonly kind: ReadKind;
   readonly scratch: ReadScratch;
   readonly calls: ReadCall[];
@@ -57,12 +60,14 @@ interface Gathering {
 class ReadBatch implements Awaiting, ReadPlace {
   readonly answerKind = FRAME.values;
   outstanding = false;
+  readonly shard: Shard;
   readonly kind: ReadKind;
   readonly frame: Buffer;
   readonly calls: readonly ReadCall[];
   readonly #owner: ReadPipeline;
 
-  constructor(owner: ReadPipeline, kind: ReadKind, frame: Buffer, calls: readonly ReadCall[]) {
+  constructor(owner: ReadPipeline, { shard, kind, calls }: Gathering, frame: Buffer) {
+    this.shard = shard;
     this.#owner = owner;
     this.kind = kind;
     this.frame = frame;
@@ -122,11 +127,11 @@ export class ReadPipeline implements ReadPlace {
   }
 
   /** Takes a read. @throws EraftError: nothing was kept of it then */
-  put(call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
+  put(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
-    let gathering = this.#open(kind);
+    let gathering = this.#open(shard, kind);
     if (!this.#encode(gathering.scratch, keys)) {
-      gathering = this.#openNew(kind);
+      gathering = this.#openNew(shard, kind);
       if (!this.#encode(gathering.scratch, keys)) {
         throw new EraftError(
           'ERAFT_BATCH_TOO_LARGE',
@@ -138,16 +143,16 @@ export class ReadPipeline implements ReadPlace {
     call.place = this;
   }
 
-  #open(kind: ReadKind): Gathering {
+  #open(shard: Shard, kind: ReadKind): Gathering {
     for (let i = this.#gathering.length - 1; i >= 0; i--) {
       const gathering = this.#gathering[i];
-      if (gathering !== undefined && sameKind(gathering.kind, kind)) return gathering;
+      if (gathering?.shard.neighbour === shard.neighbour && sameKind(gathering.kind, kind)) return gathering;
     }
-    return this.#openNew(kind);
+    return this.#openNew(shard, kind);
   }
 
-  #openNew(kind: ReadKind): Gathering {
-    const gathering = { kind, scratch: this.#owner.backlog.spare.pop() ?? new ReadScratch(), calls: [] };
+  #openNew(shard: Shard, kind: ReadKind): Gathering {
+    const gathering = { shard, kind, scratch: this.#owner.backlog.spare.pop() ?? new ReadScratch(), calls: [] };
     this.#gathering.push(gathering);
     return gathering;
   }
@@ -205,7 +210,7 @@ export class ReadPipeline implements ReadPlace {
     backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (calls.some((call) => !call.done)) {
-      batch = new ReadBatch(this, kind, scratch.frame(kind.consistency, kind.flags, kind.minRevision), calls);
+      batch = new ReadBatch(this, gathering, scratch.frame(kind.consistency, kind.flags, kind.minRevision));
       for (const call of calls) call.place = batch;
       this.#batches.add(batch);
       this.#lane.enter(batch.frame.length);
@@ -219,7 +224,8 @@ export class ReadPipeline implements ReadPlace {
     batch.outstanding = true;
     let deadline = 0;
     for (const call of batch.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
-    this.#parts.channel.send(batch.frame, FRAME.read, this.group, deadline - this.#parts.turn.now(), batch);
+    const { channel, turn } = this.#parts;
+    channel.send(batch.frame, FRAME.read, this.group, deadline - turn.now(), batch, batch.shard.neighbour);
   }
 
   onAnswer(batch: ReadBatch, body: Uint8Array): void {
@@ -274,11 +280,11 @@ export class ReadPipeline implements ReadPlace {
       }
       room -= bytes;
       if (room < 0) {
-        this.#openNew(batch.kind);
+        this.#openNew(batch.shard, batch.kind);
         room = this.#parts.channel.limits.frameBytesMax / 2 - bytes;
       }
-      this.put(call, keys.slice(from, at), batch.kind);
-      if (room < 0) this.#openNew(batch.kind); // alone: nothing else may join it
+      this.put(batch.shard, call, keys.slice(from, at), batch.kind);
+      if (room < 0) this.#openNew(batch.shard, batch.kind); // alone: nothing else may join it
     }
     this.#parts.turn.touch();
   }
@@ -287,7 +293,7 @@ export class ReadPipeline implements ReadPlace {
     batch.outstanding = false;
     if (error.code === 'ERAFT_NOT_HERE') {
       this.#forget(batch);
-      this.#owner.notHere(this.group, looseReads(batch));
+      this.#owner.notHere(batch.shard, looseReads(batch));
       return;
     }
     this.#lastRefusal = error;

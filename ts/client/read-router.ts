@@ -61,19 +61,17 @@ export class ReadRouter implements ChannelUser, ReadOwner {
 
   /** @throws EraftError */
   #place(call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
-    this.#pipelines.of(shardOfAll(this.#shards, keys, 'getMany')).put(call, keys, kind);
+    const shard = shardOfAll(this.#shards, keys, 'getMany');
+    this.#pipelines.of(shard).put(shard, call, keys, kind);
   }
 
-  notHere(group: number, reads: readonly LooseRead[]): void {
-    const keys = reads.flatMap((read) => read.keys);
-    if (keys.some((key) => this.#shards.of(key).group !== group)) {
-      for (const read of reads) this.#placeAgain(read);
-    } else {
-      const shard = this.#shards.of(keys[0] ?? '');
+  notHere(shard: Shard, reads: readonly LooseRead[]): void {
+    if (this.#shards.isCurrent(shard)) {
       this.#strays = this.#strays.filter((strays) => strays.reads.some(({ call }) => !call.done));
       this.#strays.push({ shard, reads });
       this.#shards.doubt(shard);
-    }
+    } else for (const read of reads) this.#placeAgain(read);
+    this.#parts.turn.touch();
   }
 
   #placeAgain({ call, keys, kind }: LooseRead): void {
@@ -88,8 +86,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   #onMap(): void {
     const strays = this.#strays;
     this.#strays = [];
-    for (const { shard, reads } of strays) this.notHere(shard.group, reads);
-    this.#parts.turn.touch();
+    for (const { shard, reads } of strays) this.notHere(shard, reads);
   }
 
   /** The end of a turn: sends what may be sent. */

@@ -182,6 +182,7 @@ async function askShard<K, V>(
     kind: FRAME.scan,
     answerKind: FRAME.page,
     group: shard.group,
+    neighbour: place.view === undefined ? shard.neighbour : 0, // a view keeps its range
     what: PAGE,
     deadline,
     signal: plan.signal,

@@ -15,6 +15,8 @@ import type { PipelineParts } from './write-pipeline.js';
 
 export interface Shard extends Range {
   readonly group: number;
+  /** The group that begins at its end; its own if it is the last one. */
+  readonly neighbour: number;
 }
 
 const OPEN = new Uint8Array(0);
@@ -186,5 +188,6 @@ class Search extends Call {
 
 function shardAt({ shards }: ShardMap, index: number): Shard {
   const { start, group } = shards[index] ?? { start: OPEN, group: DEFAULT_GROUP };
-  return { group, first: start, end: shards[index + 1]?.start ?? OPEN };
+  const next = shards[index + 1];
+  return { group, first: start, end: next?.start ?? OPEN, neighbour: next?.group ?? group };
 }

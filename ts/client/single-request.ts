@@ -13,6 +13,8 @@ export interface SingleOptions<T> {
   readonly answerKind: number;
   /** Default: the first one, for what is not about keys. */
   readonly group?: number;
+  /** See `Channel.send`. */
+  readonly neighbour?: number;
   /** Names it in messages. */
   readonly what: string;
   readonly deadline: number;
@@ -50,12 +52,12 @@ class SingleRequest<T> extends Call implements Awaiting {
   send(): void {
     const { channel, pending, clock } = this.#parts;
     if (this.done || this.outstanding || !channel.isUp || this.#backoff.waiting) return;
-    const { generation, frame, kind, group = DEFAULT_GROUP, deadline } = this.options;
+    const { generation, frame, kind, group = DEFAULT_GROUP, neighbour, deadline } = this.options;
     if (generation !== undefined && generation !== channel.generation) {
       pending.reject(this, snapshotLost());
     } else {
       this.outstanding = true;
-      channel.send(frame, kind, group, deadline - clock.now(), this);
+      channel.send(frame, kind, group, deadline - clock.now(), this, neighbour);
     }
   }
 

@@ -172,7 +172,15 @@ export class WritePipeline implements BatchOwner {
     let deadline = 0;
     for (const call of batch.parcel.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
     const patienceMs = deadline === 0 ? this.#parts.timeoutMs : deadline - turn.now();
-    channel.send(batch.frame, FRAME.write, this.group, patienceMs, batch);
+    // Only the log knows what became of a batch in doubt: no node is to refuse it on its way there.
+    channel.send(
+      batch.frame,
+      FRAME.write,
+      this.group,
+      patienceMs,
+      batch,
+      batch.maybeProposed ? 0 : batch.shard.neighbour,
+    );
   }
 
   // Answers. Each may be about a batch that left its session.
@@ -210,8 +218,8 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * Keys of the batch have left the group, for good. So no copy of it is applied any more, nor of what is behind it: that meets the gap.
-   * What is before it was applied, or it would have met a gap itself, and is asked for again until that is told.
+   * The shard has split, and no copy of the batch is applied any more: its keys have left, or each copy was refused. Nor is what is
+   * behind it: that meets the gap. What is before it is sent until it is answered.
    */
   #onNotHere(batch: WriteBatch): void {
     const { session, shard } = batch;
@@ -225,6 +233,10 @@ export class WritePipeline implements BatchOwner {
     if (batch.left) return;
     if (error.code === 'ERAFT_SEQUENCE_GAP') {
       this.#onGap(batch);
+      return;
+    }
+    if (error.code === 'ERAFT_NOT_HERE' && batch.certainlyNotProposed) {
+      this.#onNotHere(batch);
       return;
     }
     this.#lastRefusal = error;
@@ -359,7 +371,7 @@ export class WritePipeline implements BatchOwner {
     // Refused before the first call gives up, which then tells why; not so early that sessions are opened in vain.
     const { pending, turn, timeoutMs, channel } = this.#parts;
     const patienceMs = Math.min(timeoutMs, Math.max(REGISTRATION_MS_MIN, pending.firstDeadline - turn.now()));
-    channel.send(registerFrame(secret), FRAME.write, this.group, patienceMs, registration);
+    channel.send(registerFrame(secret), FRAME.write, this.group, patienceMs, registration, shard.neighbour);
   }
 
   #registered(): void {

@@ -111,6 +111,16 @@ export class Atlas {
     return shards[from - 1];
   }
 
+  /** Does the map give this group less than somebody believes who takes `neighbour` for the next one? See `neighbourOf`. */
+  hasSplit(group: number, neighbour: number): boolean {
+    const facts = this.#facts.get(group);
+    if (facts === undefined || neighbour === 0) return false;
+    if (facts.system) return this.map !== WHOLE;
+    if (facts.end === '') return false;
+    const isShorter = neighbour === group || facts.end < (this.#facts.get(neighbour)?.start ?? '');
+    return isShorter && this.map !== WHOLE && this.shardOf(facts.end)?.group !== group;
+  }
+
   #draw(): ShardMap {
     const shards = this.shards.map(({ start, group }) => ({ start: Buffer.from(start, 'latin1'), group }));
     return shards[0]?.start.length === 0 ? { number: this.#facts.size, shards } : WHOLE;

@@ -1,21 +1,17 @@
-import { FRAME, frameBody } from '../proto/frame.js';
-import { TableReader } from '../proto/table.js';
+import { EraftError } from '../base/errors.js';
+import { neighbourOf } from '../proto/frame.js';
+import type { KvContext } from './context.js';
+import type { Pending } from './pending.js';
 
-/** Where the tables of requests say that they are about the cluster's own rows. */
-const SYSTEM_SLOTS: ReadonlyMap<number, number> = new Map([
-  [FRAME.write, 6],
-  [FRAME.read, 5],
-  [FRAME.scan, 9],
-]);
-
-// SAFETY: requests that are refused without a look at the log, as the first group has no keys of clients any more.
-// Claim:   none of them was applied, and none of them ever will be.
-// Why:     what has left a group never comes back. A batch of a session may be the copy of one that was applied before, and the log knows what
-//          came of that: so it is not refused here, but for the one that begins a session.
-/** Is this request about keys of clients, and the first word of whoever sends it? */
-export function isAboutClients(kind: number, frame: Uint8Array): boolean {
-  const slot = SYSTEM_SLOTS.get(kind);
-  if (slot === undefined) return false;
-  const table = new TableReader(frameBody(frame));
-  return !table.bool(slot) && (kind !== FRAME.write || table.u64(0) === 0);
+// SAFETY: requests that are refused without a look at the log, as their shard has split since their sender has seen the map.
+// Claim:   nobody waits for a group that has lost its majority, only to hear that the keys are in a healthy one.
+// Why:     any node refuses, when the request comes and as long as it keeps it. It has a newer map for the sender then.
+// Not:     who owns a key. The log decides that, for whatever gets past here. And the refusal is about this copy alone: a write
+//          that may have been applied before names no neighbour.
+// Checked: test/scenarios/shards/old-maps.test.ts
+/** Refuses a request that was sent by an old map. False: it was not, as far as this node knows. */
+export function refuseMisdirected(context: KvContext, frame: Uint8Array, pending: Pending): boolean {
+  if (!context.host.atlas.hasSplit(pending.group, neighbourOf(frame))) return false;
+  context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split: ask for the map`));
+  return true;
 }

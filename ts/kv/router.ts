@@ -21,7 +21,7 @@ import type { Elsewhere } from './elsewhere.js';
 import { type Forwards, PeerRequester } from './forwards.js';
 import type { Greetings } from './greeting.js';
 import type { MemberDesk } from './member-desk.js';
-import { isAboutClients } from './misdirected.js';
+import { refuseMisdirected } from './misdirected.js';
 import { type Deadlines, Pending } from './pending.js';
 import type { PlacementDesk } from './placement-desk.js';
 import type { Requester } from './requester.js';
@@ -156,7 +156,8 @@ export class Router {
   #route(frame: Uint8Array, header: FrameHeader, pending: Pending): void {
     try {
       this.demandOpen();
-      const { shards, host } = this.#parts;
+      const { shards, host, context } = this.#parts;
+      if (refuseMisdirected(context, frame, pending)) return;
       const first = host.group.id;
       const shard = shards.get(OF_CLUSTER.has(header.kind) ? first : header.group);
       // One that waits for its first data knows nothing.
@@ -227,20 +228,12 @@ export class Router {
     const { node } = group;
     const foreign = this.#foreign.has(pending);
     const waits = !foreign && !waiting.isEmpty; // behind those that came before
-    if (node.role !== 'leader' && this.#isLate(group.id, frame, pending))
-      throw new EraftError('ERAFT_NOT_HERE', 'the first shard has been divided since');
     if (waits || node.successor !== 0) waiting.take(frame, pending);
     else if (node.role === 'leader') here();
     else if (foreign && !node.hasHandedOver && !isOfStranger(group, pending)) this.#parts.context.notLeader(pending);
     else if (node.leader !== 0 && this.#parts.forwards.take(frame, pending, nodeOf(node.leader))) {
       if (!foreign) hints.tell(pending.from);
     } else waiting.take(frame, pending);
-  }
-
-  /** Whoever does not know yet that the store was divided is told so even if nobody leads the first group: shards go on without it. */
-  #isLate(group: number, frame: Uint8Array, { kind }: Pending): boolean {
-    const { host } = this.#parts;
-    return group === host.group.id && host.atlas.find(group)?.system === true && isAboutClients(kind, frame);
   }
 
   #onRead(frame: Uint8Array, pending: Pending, shard: Shard): void {

@@ -1,13 +1,19 @@
 import { EraftError } from '../base/errors.js';
 import { copyOf } from '../proto/table.js';
 import type { KvContext } from './context.js';
+import { refuseMisdirected } from './misdirected.js';
 import type { Gauge, Pending } from './pending.js';
+
+interface Kept {
+  readonly frame: Uint8Array;
+  readonly pending: Pending;
+}
 
 /** Requests that need a leader of their group while none is known, or none can be reached; in the order in which they came. */
 export class WaitingForLeader {
   readonly #gauge: Gauge;
   readonly #context: KvContext;
-  #frames: { readonly frame: Uint8Array; readonly pending: Pending }[] = [];
+  #frames: Kept[] = [];
 
   readonly #expect: () => void;
 
@@ -51,11 +57,11 @@ export class WaitingForLeader {
     }
   }
 
-  /** Forgets what has been answered: its deadline has passed, or the asker has gone. */
+  /** Forgets what has no reason to wait any more: its deadline has passed, the asker has gone, or its shard has split. */
   sweep(): void {
-    if (this.#frames.some(({ pending }) => pending.abandoned())) {
-      this.#frames = this.#frames.filter(({ pending }) => !pending.abandoned());
-    }
+    const isOpen = ({ pending }: Kept): boolean => !pending.abandoned();
+    for (const { frame, pending } of this.#frames.filter(isOpen)) refuseMisdirected(this.#context, frame, pending);
+    this.#frames = this.#frames.filter(isOpen);
   }
 
   failAll(error: (inDoubt: boolean) => EraftError): void {

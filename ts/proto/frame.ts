@@ -56,15 +56,14 @@ export interface FrameHeader {
  * Reads the head of a frame.
  *
  * ```text
- * 0      1       2          4       8         12            16
- * | kind | flags | reserved | group | request | deadline_ms | body …
+ * 0      1           4       8         12            16
+ * | kind | neighbour | group | request | deadline_ms | body …
  * ```
- * @throws ERAFT_BAD_REQUEST when it is too short, or flags are set that this version does not know
+ * @throws ERAFT_BAD_REQUEST when it is too short
  */
 export function readFrameHeader(frame: Uint8Array): FrameHeader {
   if (frame.length < FRAME_HEADER_BYTES) throw malformed(`${frame.length} bytes, the header alone has 16`);
   const kind = frame[0] ?? 0;
-  if (frame[1] !== 0 || frame[2] !== 0 || frame[3] !== 0) throw malformed('unknown flags in the header');
   return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) };
 }
 
@@ -84,6 +83,19 @@ export function writeFrameHeader(
   putU32(frame, at + 4, group);
   putU32(frame, at + 8, request);
   putU32(frame, at + 12, deadlineMs);
+}
+
+/** Where the sender of a request believes that the shard ends: the group that follows it, or its own if none does. 0: not said. */
+export function neighbourOf(frame: Uint8Array): number {
+  return u32At(frame, 0) >>> 8;
+}
+
+/** Adds that to a header. A group that does not fit into three bytes is left out. */
+export function stampNeighbour(frame: Uint8Array, neighbour: number): void {
+  if (neighbour > 0xff_ffff) return;
+  frame[1] = neighbour;
+  frame[2] = neighbour >>> 8;
+  frame[3] = neighbour >>> 16;
 }
 
 /** The body of a frame, a view. */

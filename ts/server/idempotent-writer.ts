@@ -106,7 +106,7 @@ export class IdempotentWriter implements Requester {
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
     // A group takes sessions also when the key has left it: only the map tells that.
-    if (key !== undefined) await this.#askMap(timeoutMs);
+    await this.#askMap(timeoutMs);
     const session = await this.#open(key ?? NOTHING, timeoutMs);
     if (session !== undefined) return session;
     await this.#askMap(timeoutMs);
@@ -119,11 +119,8 @@ export class IdempotentWriter implements Requester {
   async #open(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
     const group = this.#map.shards[placeOf(this.#map, key)]?.group ?? DEFAULT_GROUP;
     const secret = drawSecret(this.#random);
-    const answer = await this.#write(registerFrame(secret), group, timeoutMs).catch((error: unknown) => {
-      if (EraftError.is(error) && error.code === 'ERAFT_NOT_HERE') return undefined;
-      throw error;
-    });
-    if (answer === undefined || answer.status === BATCH_STATUS.notHere) return undefined;
+    const answer = await this.#write(registerFrame(secret), group, timeoutMs);
+    if (answer.status === BATCH_STATUS.notHere) return undefined;
     const { firstRevision } = answer;
     const name = `${firstRevision}-${Buffer.from(secret).toString('hex')}`;
     return group === DEFAULT_GROUP ? name : `${group}.${name}`;

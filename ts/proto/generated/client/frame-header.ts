@@ -6,7 +6,7 @@ import * as flatbuffers from 'flatbuffers';
 
 /**
  * 16 bytes, before each body. request: chosen by the client, repeated in the answer. deadline_ms: how long the client
- * will wait, counted from receipt; 0 in answers. flags: 0.
+ * will wait, counted from receipt; 0 in answers. neighbour: 24 bits, the group that the client takes for the next shard; 0 = not said.
  */
 export class FrameHeader {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -21,11 +21,11 @@ kind():number {
   return this.bb!.readUint8(this.bb_pos);
 }
 
-flags():number {
+neighbourLow():number {
   return this.bb!.readUint8(this.bb_pos + 1);
 }
 
-reserved():number {
+neighbourHigh():number {
   return this.bb!.readUint16(this.bb_pos + 2);
 }
 
@@ -45,13 +45,13 @@ static sizeOf():number {
   return 16;
 }
 
-static createFrameHeader(builder:flatbuffers.Builder, kind: number, flags: number, reserved: number, group: number, request: number, deadline_ms: number):flatbuffers.Offset {
+static createFrameHeader(builder:flatbuffers.Builder, kind: number, neighbour_low: number, neighbour_high: number, group: number, request: number, deadline_ms: number):flatbuffers.Offset {
   builder.prep(4, 16);
   builder.writeInt32(deadline_ms);
   builder.writeInt32(request);
   builder.writeInt32(group);
-  builder.writeInt16(reserved);
-  builder.writeInt8(flags);
+  builder.writeInt16(neighbour_high);
+  builder.writeInt8(neighbour_low);
   builder.writeInt8(kind);
   return builder.offset();
 }

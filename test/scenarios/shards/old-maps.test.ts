@@ -1,0 +1,49 @@
+// Clients that have not heard of a split, when the shard that they know has stopped and the new one is healthy.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Store } from '../../simulation/workload.js';
+import { ShardedStore } from './store.js';
+
+async function keysFrom(kv: Store, gte: string): Promise<string[]> {
+  const keys = [];
+  for await (const { key } of kv.scan({ gte, lt: '5' })) keys.push(key);
+  return keys;
+}
+
+const reads = (kv: Store) => kv.get('4');
+const writes = (kv: Store) => kv.put('4', 'four');
+
+/** What a client has done before the split, what it does afterwards, and what comes of that. */
+const CLIENTS: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: Store) => Promise<unknown>, unknown][] = [
+  [reads, reads, 'four'],
+  [reads, (kv) => keysFrom(kv, '3'), ['4']],
+  [reads, async (kv) => (await kv.increment('3')).value, 1],
+  [writes, async (kv) => (await kv.increment('3')).value, 2],
+  [writes, async (kv) => (await kv.deleteRange({ gte: '3', lt: '5' })).count, 2],
+];
+
+for (const lost of [
+  [1, 2],
+  [1, 2, 3],
+]) {
+  test(`clients with an old map reach a new shard, though the old one has lost the nodes ${lost}`, async () => {
+    await using store = await ShardedStore.open({ seed: 4601, nodes: 6, splits: '5' });
+    const clients: Store[] = [];
+    for (const [before] of CLIENTS) {
+      const kv = (await store.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
+      await store.wait(before(kv));
+      clients.push(kv);
+    }
+    const [old, fresh] = (await store.wait(store.cluster.split('2'))).shards;
+    assert.ok(old !== undefined && fresh !== undefined);
+    await store.wait(store.cluster.move(old.id, [1, 2, 3]));
+    await store.wait(store.cluster.move(fresh.id, [4, 5, 6]));
+    await store.crash(...lost);
+    await store.pass(3_000);
+    for (const [i, [, after, expected]] of CLIENTS.entries()) {
+      const kv = clients[i];
+      assert.ok(kv !== undefined);
+      assert.deepEqual(await store.wait(after(kv)), expected);
+    }
+  });
+}
