@@ -6,11 +6,12 @@ import type { Client } from '../../ts/client/client.js';
 import { Watch } from '../failover/watch.js';
 import type { BenchContext } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
+import { untilQuiet } from '../lib/processes.js';
 import { figure } from '../lib/report.js';
 import { SteadyLoad, type Target } from '../soak/steady-load.js';
 import { type Row, rowOf } from './goals.js';
 import { fillPlan, steadyPlan } from './plans.js';
-import { PATIENCE_MS, withStore } from './store.js';
+import { PATIENCE_MS, type ShardedStore, withStore } from './store.js';
 
 export interface BulkOptions {
   readonly megabytes: number;
@@ -27,9 +28,10 @@ const OTHERS = 'c';
 const PATIENT = { timeoutMs: PATIENCE_MS };
 
 export function split(options: BulkOptions, context: BenchContext): Promise<Row[]> {
-  return withStore(context, 'split', async ({ client }) => {
+  return withStore(context, 'split', async (store) => {
+    const { client } = store;
     await client.cluster.split(OTHERS);
-    await fillHalves(client, options, context);
+    await fillHalves(store, options, context);
     const event = (): Promise<unknown> => client.cluster.split(HALVES[1], PATIENT);
     const seen = await watch(client, options, event);
     return [rowOf('splitGap', seen.gapMs, told(seen)), rowOf('splitP99', seen.p99Ms / seen.p99BeforeMs, p99Told(seen))];
@@ -38,21 +40,28 @@ export function split(options: BulkOptions, context: BenchContext): Promise<Row[
 
 /** From one node to another, with its leader: all nodes have a replica of each other shard, so it can have one only. */
 export function move(options: BulkOptions, context: BenchContext): Promise<Row[]> {
-  return withStore(context, 'move', async ({ client }) => {
+  return withStore(context, 'move', async (store) => {
+    const { client } = store;
     const { shards } = await client.cluster.split(OTHERS);
     const shard = shards[0]?.id;
     if (shard === undefined) throw new BenchError('there are no shards');
     await client.cluster.move(shard, [1], PATIENT);
-    await fillHalves(client, options, context);
+    await fillHalves(store, options, context);
     const seen = await watch(client, options, () => client.cluster.move(shard, [2], PATIENT));
     return [rowOf('moveGap', seen.gapMs, told(seen)), rowOf('moveP99', seen.p99Ms / seen.p99BeforeMs, p99Told(seen))];
   });
 }
 
-async function fillHalves(client: Client, { megabytes }: BulkOptions, { note }: BenchContext): Promise<void> {
+/** Ends when the databases have merged what was written: that is the cost of filling, and would hide the cost of the event. */
+async function fillHalves(
+  { client, cluster }: ShardedStore,
+  { megabytes }: BulkOptions,
+  { note }: BenchContext,
+): Promise<void> {
   note(`writing ${megabytes} MB into one shard`);
   const halves = HALVES.map((prefix) => below(client, prefix));
   await Promise.all(halves.map((half) => fill(fillPlan(megabytes / HALVES.length), [half], () => undefined)));
+  await untilQuiet(cluster.pids, { windowMs: 15_000, patienceMs: 120_000 });
 }
 
 /** The keys that begin so. */
