@@ -6,7 +6,8 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { EntryReader } from '../proto/entries.js';
 import { FRAME, frameBody } from '../proto/frame.js';
-import { decodeReadKeys, decodeReadResult, READ_FLAG, ReadScratch } from '../proto/read-batch.js';
+import { decodeReadKeys, decodeReadResult, READ_FLAG, type ReadScratch } from '../proto/read-batch.js';
+import type { Spares } from '../proto/scratch.js';
 import { malformed } from '../proto/table.js';
 import { Backoff } from './backoff.js';
 import { type Awaiting, isAboutReplica } from './channel.js';
@@ -36,7 +37,7 @@ export interface LooseRead {
 export interface ReadBacklog {
   keys: number;
   bytes: number;
-  readonly spare: ReadScratch[];
+  readonly spares: Spares<ReadScratch>;
 }
 
 /** Who knows the other groups: the router. */
@@ -152,7 +153,7 @@ export class ReadPipeline implements ReadPlace {
   }
 
   #openNew(shard: Shard, kind: ReadKind): Gathering {
-    const gathering = { shard, kind, scratch: this.#owner.backlog.spare.pop() ?? new ReadScratch(), calls: [] };
+    const gathering = { shard, kind, scratch: this.#owner.backlog.spares.take(), calls: [] };
     this.#gathering.push(gathering);
     return gathering;
   }
@@ -215,8 +216,7 @@ export class ReadPipeline implements ReadPlace {
       this.#batches.add(batch);
       this.#lane.enter(batch.frame.length);
     }
-    scratch.clear();
-    if (backlog.spare.length < 2) backlog.spare.push(scratch);
+    backlog.spares.giveBack(scratch);
     return batch;
   }
 

@@ -1,6 +1,8 @@
 // Brings each point read to the group that has its keys. Reads have no order, and may be sent as often as it takes.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import { ReadScratch } from '../proto/read-batch.js';
+import { Spares } from '../proto/scratch.js';
 import type { ChannelUser } from './channel.js';
 import { shardOfAll } from './cross-shard.js';
 import { Pipelines } from './pipelines.js';
@@ -23,7 +25,7 @@ interface Strays {
 }
 
 export class ReadRouter implements ChannelUser, ReadOwner {
-  readonly backlog: ReadBacklog = { keys: 0, bytes: 0, spare: [] };
+  readonly backlog: ReadBacklog = { keys: 0, bytes: 0, spares: new Spares(() => new ReadScratch()) };
   readonly traffic: Traffic;
   readonly #parts: PipelineParts;
   readonly #shards: Shards;

@@ -11,6 +11,7 @@ import {
   writeFrameDataAt,
 } from '../proto/command-batch.js';
 import { frameBody } from '../proto/frame.js';
+import { Spares } from '../proto/scratch.js';
 import type { WriteCall, WritePlace } from './write-call.js';
 
 /** Where the headers and bytes of a parcel's calls are. */
@@ -152,7 +153,7 @@ export class Backlog {
   calls = 0;
   /** What they will take in a frame. */
   bytes = 0;
-  readonly spare: CommandScratch[] = [];
+  readonly spares = new Spares(() => new CommandScratch());
 
   enter(call: WriteCall): void {
     this.calls++;
@@ -187,7 +188,7 @@ export class WriteQueue {
 
   /** Closes the open parcel: what comes now is another batch. */
   openNew(): WriteParcel {
-    const parcel = new WriteParcel(this, this.#order++, this.#backlog.spare.pop() ?? new CommandScratch());
+    const parcel = new WriteParcel(this, this.#order++, this.#backlog.spares.take());
     this.#parcels.push(parcel);
     return parcel;
   }
@@ -230,8 +231,7 @@ export class WriteQueue {
     const { scratch } = parcel;
     if (scratch === undefined) return;
     parcel.scratch = undefined;
-    scratch.clear();
-    if (this.#backlog.spare.length < 2) this.#backlog.spare.push(scratch);
+    this.#backlog.spares.giveBack(scratch);
   }
 
   /** Takes everything out that somebody still wants. */

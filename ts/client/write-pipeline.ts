@@ -147,6 +147,7 @@ export class WritePipeline implements BatchOwner {
 
   /** Sends again, in order, what is neither answered nor on its way. */
   #repeat(session: WriteSession): void {
+    if (session.batches.every(({ outstanding }) => outstanding)) return;
     let earlierOutstanding = false;
     let repeated = false;
     for (const batch of [...session.batches]) {

@@ -50,8 +50,12 @@ export interface Mark {
 
 /** Commands as they are called, until they become one or more frames. */
 export class CommandScratch {
-  readonly #words = new WordScratch(128 * HEADER_WORDS);
-  readonly #data = new ByteScratch(16 * 1024);
+  readonly #words = new WordScratch(8 * HEADER_WORDS);
+  readonly #data = new ByteScratch(1024);
+
+  get heldBytes(): number {
+    return this.#words.heldBytes + this.#data.heldBytes;
+  }
 
   /** Headers so far, parts of transactions included. */
   get headers(): number {

@@ -22,8 +22,12 @@ const TWO_32 = 0x1_0000_0000;
 
 /** Keys as they are asked for, until they become a frame. */
 export class ReadScratch {
-  readonly #lengths = new WordScratch(256);
-  readonly #data = new ByteScratch(8 * 1024);
+  readonly #lengths = new WordScratch(64);
+  readonly #data = new ByteScratch(1024);
+
+  get heldBytes(): number {
+    return this.#lengths.heldBytes + this.#data.heldBytes;
+  }
 
   get keys(): number {
     return this.#lengths.length;

@@ -10,6 +10,10 @@ export class ByteScratch {
     this.#buffer = Buffer.allocUnsafeSlow(bytes);
   }
 
+  get heldBytes(): number {
+    return this.#buffer.length;
+  }
+
   /** Appends `value` and returns how many bytes that took. Well-formed text only (`demandBytes`). */
   append(value: Bytes): number {
     // A UTF-16 unit takes at most three bytes of UTF-8.
@@ -49,6 +53,10 @@ export class WordScratch {
     this.#words = new Uint32Array(words);
   }
 
+  get heldBytes(): number {
+    return this.#words.byteLength;
+  }
+
   /** Room for `count` more. @returns the words, valid until the next call; write from `length` on and raise it */
   room(count: number): Uint32Array {
     if (this.length + count > this.#words.length) {
@@ -64,6 +72,32 @@ export class WordScratch {
     const bytes = (end - start) * 4;
     target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), at);
     return at + bytes;
+  }
+}
+
+const SPARE_BYTES_MAX = 4 * 1024 * 1024;
+
+/** Scratches that are used again. A turn needs one for each shard that it has calls for. */
+export class Spares<S extends { readonly heldBytes: number; clear(): void }> {
+  readonly #make: () => S;
+  readonly #all: S[] = [];
+  #bytes = 0;
+
+  constructor(make: () => S) {
+    this.#make = make;
+  }
+
+  take(): S {
+    const scratch = this.#all.pop();
+    this.#bytes -= scratch?.heldBytes ?? 0;
+    return scratch ?? this.#make();
+  }
+
+  giveBack(scratch: S): void {
+    if (this.#bytes > SPARE_BYTES_MAX) return;
+    scratch.clear();
+    this.#bytes += scratch.heldBytes;
+    this.#all.push(scratch);
   }
 }
 

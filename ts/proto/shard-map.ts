@@ -1,7 +1,6 @@
 // The map of shards: which group has which keys. Compact, since a store may have 100,000 shards: of each start, only what differs from the
 // start before it.
 import { Builder } from 'flatbuffers';
-import { compareBytes } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
@@ -25,8 +24,8 @@ export function placeOf({ shards }: ShardMap, key: Uint8Array): number {
   let high = shards.length;
   while (high - low > 1) {
     const middle = (low + high) >>> 1;
-    if (compareBytes(shards[middle]?.start ?? NO_BYTES, key) <= 0) low = middle;
-    else high = middle;
+    if (isAbove(shards[middle]?.start ?? NO_BYTES, key, 0)) high = middle;
+    else low = middle;
   }
   return low;
 }
