@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CommitNews } from '../../ts/host/commit-news.js';
+import { Tide } from '../../ts/host/tide.js';
 import type { Heartbeat, Message } from '../../ts/raft/messages.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
 
@@ -28,7 +29,7 @@ const told = (messages: readonly Message[]): string[] =>
 function bench() {
   const time = new VirtualTime();
   let woken = 0;
-  const news = new CommitNews(new ProcessClock(time), () => woken++);
+  const news = new CommitNews(new Tide(new ProcessClock(time)), 50, () => woken++);
   return { time, news, woken: () => woken };
 }
 
@@ -72,4 +73,16 @@ test('a stopped replica says nothing more', () => {
   news.stop();
   time.runTo(100);
   assert.equal(woken(), 0);
+});
+
+test('many groups wait longer and together, but never for more than a tick', () => {
+  const time = new VirtualTime();
+  const tide = new Tide(new ProcessClock(time));
+  const wokenAt = new Set<number>();
+  const groups = Array.from({ length: 64 }, () => new CommitNews(tide, 50, () => wokenAt.add(time.now())));
+  for (const [i, count] of [64, 64, 1, 1].entries()) {
+    for (const news of groups.slice(0, count)) news.pass([append(2, i), heartbeat(2, i + 1)]);
+    time.runTo(100 * (i + 1));
+  }
+  assert.deepEqual([...wokenAt], [5, 150, 250, 305]);
 });

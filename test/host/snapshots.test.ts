@@ -3,10 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { SILENT } from '../../ts/base/logger.js';
-import { Applier, Tide } from '../../ts/host/applier.js';
+import { Applier } from '../../ts/host/applier.js';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { SnapshotTraffic } from '../../ts/host/snapshot-traffic.js';
 import { Snapshots } from '../../ts/host/snapshots.js';
+import { Tide } from '../../ts/host/tide.js';
 import type { RaftNode } from '../../ts/raft/index.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import type { Network } from '../../ts/transport/network.js';
@@ -66,7 +67,7 @@ class Fixture {
 
   turn(): void {
     this.files.run();
-    this.applier.progress();
+    this.applier.progress(this.applied);
     this.snapshots.advance();
   }
 }
@@ -84,7 +85,7 @@ test('an installation waits for what is being applied, and nothing more is appli
   f.turn();
   assert.deepEqual([f.runs, f.files.installed, f.told], [[12], [{ index: 40, term: 4 }], ['installed 40']]);
   f.applied = 40; // of the new state: nothing that this applier had run
-  assert.equal(f.applier.progress(), false);
+  assert.equal(f.applier.progress(f.applied), false);
   f.applier.restart(40);
   f.apply(41);
   assert.deepEqual([f.applier.applied, f.runs], [40, [12, 41]]);
@@ -122,7 +123,7 @@ test('one is made at a time: whoever asks meanwhile gets the same if it holds al
   f.apply(12);
   f.snapshots.make((_, info) => made.push(info?.index)); // 12 is not applied yet
   f.applied = 12;
-  f.applier.progress();
+  f.applier.progress(f.applied);
   for (let i = 0; i < 2; i++) f.snapshots.make((_, info) => made.push(info?.index));
   f.turn();
   assert.deepEqual([made, f.files.makes, f.snapshots.keepsLogFrom], [[10, 10, 10], 3, 12]);

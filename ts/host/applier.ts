@@ -1,35 +1,9 @@
-import type { Clock, Timer } from '../base/clock.js';
 import type { StateMachine } from '../storage/index.js';
 import type { ReplicaLimits } from './options.js';
+import type { Tide } from './tide.js';
 
 const RUNS_MAX = 2; // handed to the apply thread: one at work, one behind it
 const BEHIND_MAX = 4; // records whose results are awaited from the apply thread, before no more are proposed
-
-/** When the groups of a node are written: together, since one write for all of them costs little more than one for each. */
-export class Tide {
-  readonly #clock: Clock;
-  #waiting = new Set<() => void>();
-  #timer: Timer | null = null;
-
-  constructor(clock: Clock) {
-    this.#clock = clock;
-  }
-
-  /** Calls `write` within `idleMs`: with those of all others that wait by then. Once, however often it is asked for meanwhile. */
-  join(write: () => void, idleMs: number): void {
-    this.#waiting.add(write);
-    this.#timer ??= this.#clock.after(idleMs, () => {
-      this.#timer = null;
-      const waiting = this.#waiting;
-      this.#waiting = new Set();
-      for (const each of waiting) each();
-    });
-  }
-
-  leave(write: () => void): void {
-    this.#waiting.delete(write);
-  }
-}
 
 /**
  * When committed entries are evaluated, and when they are written. Evaluated at once where somebody waits for results, which
@@ -49,6 +23,7 @@ export class Applier {
   #handed: number; // handed over to be written
   #applied: number;
   #awaited = 0; // the last record that the apply thread evaluates for its results; 0: none
+  #applyRuns = -1; // as of the last question to the storage
   #waitingBytes = 0;
   #due = false;
   #isUrgent = false;
@@ -184,10 +159,17 @@ export class Applier {
     return done;
   }
 
-  /** Asks how far the apply thread is. Returns whether it got on. */
-  progress(): boolean {
+  /** May the apply thread have got on with what it was given? @param applyRuns - writes of the store so far, of all groups */
+  hasNews(applyRuns: number): boolean {
+    return this.#awaited !== 0 || (this.#runs.length > 0 && applyRuns !== this.#applyRuns);
+  }
+
+  /** Asks how far it is. Returns whether it got on. */
+  progress(applyRuns: number): boolean {
     if (this.#awaited > 0 && this.#awaited <= this.#machine.evaluated(this.#group)) this.#awaited = 0;
     if (this.#held && this.#runs.length === 0) return false; // what the storage says may be of the other state already
+    if (applyRuns === this.#applyRuns) return false;
+    this.#applyRuns = applyRuns;
     const applied = this.#machine.applied(this.#group);
     while ((this.#runs[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#runs.shift();
     if (applied <= this.#applied) return false;

@@ -1,7 +1,9 @@
-import type { Clock, Timer } from '../base/clock.js';
 import type { Heartbeat, Message, ReplicaId } from '../raft/messages.js';
+import type { Tide } from './tide.js';
 
+/** For each group that is in use: the more of them share the load, the longer it takes until the next append of each. */
 const PATIENCE_MS = 5;
+const NOTHING: readonly Message[] = [];
 
 interface Lane {
   /** Of the last message that left. */
@@ -16,23 +18,24 @@ interface Lane {
  * all messages and their answers need not exist.
  *
  * SAFETY: a held heartbeat is a message that the network delivers a little later, or loses.
- * Claim:   nothing waits for it longer than PATIENCE_MS, but for what the network may delay as well.
+ * Claim:   nothing waits for it longer than PATIENCE_MS or a tick, but for what the network may delay as well.
  * Why:     a heartbeat that opens a read round, the first of a term, and every other message leave at once. A follower
- *          needs the commit index to apply, which it does late anyhow; and no election timeout is near PATIENCE_MS.
+ *          needs the commit index to apply, which it does late anyhow; and an election timeout is ten ticks at least.
  * Rests:   every append and heartbeat carries the newest commit index (Leadership.#heartbeat), so whichever replaces the
  *          held one says no less.
  * Checked: test/host/commit-news.test.ts.
  */
 export class CommitNews {
-  readonly #clock: Clock;
+  readonly #tide: Tide;
+  readonly #patienceMsMax: number;
   readonly #wake: () => void;
   readonly #lanes = new Map<ReplicaId, Lane>();
-  #timer: Timer | null = null;
   #due = false;
 
   /** @param wake - `takeDue` has something */
-  constructor(clock: Clock, wake: () => void) {
-    this.#clock = clock;
+  constructor(tide: Tide, tickMs: number, wake: () => void) {
+    this.#tide = tide;
+    this.#patienceMsMax = Math.max(PATIENCE_MS, tickMs);
     this.#wake = wake;
   }
 
@@ -49,9 +52,15 @@ export class CommitNews {
     });
   }
 
+  /** What is held leaves in the next turn. */
+  readonly hurry = (): void => {
+    this.#due = true;
+    this.#wake();
+  };
+
   /** What has waited long enough. */
   takeDue(): readonly Message[] {
-    if (!this.#due) return [];
+    if (!this.#due) return NOTHING;
     this.#due = false;
     const due: Message[] = [];
     for (const lane of this.#lanes.values()) {
@@ -62,19 +71,14 @@ export class CommitNews {
   }
 
   stop(): void {
-    this.#timer?.cancel();
-    this.#timer = null;
+    this.#tide.leave(this.hurry);
   }
 
   #holds(m: Heartbeat): boolean {
     const lane = this.#lanes.get(m.to);
     if (lane === undefined || lane.term !== m.term || lane.round !== m.round) return false;
     lane.waiting = m;
-    this.#timer ??= this.#clock.after(PATIENCE_MS, () => {
-      this.#timer = null;
-      this.#due = true;
-      this.#wake();
-    });
+    this.#tide.join(this.hurry, Math.min(PATIENCE_MS * Math.max(1, this.#tide.crowd), this.#patienceMsMax));
     return true;
   }
 

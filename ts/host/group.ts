@@ -15,7 +15,7 @@ import {
   RECORD_KINDS,
   type StateMachine,
 } from '../storage/index.js';
-import { Applier, type Tide } from './applier.js';
+import { Applier } from './applier.js';
 import type { Changes } from './changes.js';
 import { CommitNews } from './commit-news.js';
 import { ConfRecords, type ConfRecordsOptions } from './conf-records.js';
@@ -30,6 +30,7 @@ import { recoveredNode } from './recovered-node.js';
 import type { SnapshotInfo } from './snapshot-files.js';
 import { Splits } from './splits.js';
 import { type Buffers, contiguous, recordBytes } from './stage.js';
+import type { Tide } from './tide.js';
 import { Unconfirmed } from './unconfirmed.js';
 import type { Circle } from './witnesses.js';
 
@@ -51,7 +52,8 @@ export interface GroupOptions extends ConfRecordsOptions {
   readonly outbox: Outbox;
   readonly buffers: Buffers;
   readonly clock: Clock;
-  readonly tide: Tide;
+  readonly writeTide: Tide;
+  readonly newsTide: Tide;
   readonly convoy: Convoy;
   readonly limits: ReplicaLimits;
   readonly tickMs: number;
@@ -100,10 +102,10 @@ export class Group<W> implements AppendSource {
     this.id = options.id;
     this.#options = options;
     this.proposals = new Proposals(options.buffers);
-    this.#commitNews = new CommitNews(options.clock, options.wake);
+    this.#commitNews = new CommitNews(options.newsTide, options.tickMs, options.wake);
     this.node = recoveredNode(options, recovery, this.#confs.initial(recovery.lastIndex));
-    const { machine, clock, wake, tide } = options;
-    this.applier = new Applier(machine, this.id, recovery.appliedIndex, limits, wake, tide);
+    const { machine, clock, wake, writeTide } = options;
+    this.applier = new Applier(machine, this.id, recovery.appliedIndex, limits, wake, writeTide);
     const { log, buffers } = options;
     this.#records = new Records(log, clock, recovery, this.node.termAt(recovery.lastIndex));
     this.#own = new OwnRecords(this, this.#records, this.#confs, membership);
@@ -338,7 +340,7 @@ export class Group<W> implements AppendSource {
       this.node.role === 'leader' && applied < this.#own.blank.index && this.#own.blank.index <= ready.applyUpTo;
     if (isNewLeader || this.splits.isAwaited(applied, ready.applyUpTo)) {
       this.applier.demand();
-      this.wake();
+      this.#commitNews.hurry();
     }
     this.#confs.adoptUpTo(ready.applyUpTo);
     for (const read of ready.reads) this.#listener?.onRead(read.context, read.index);

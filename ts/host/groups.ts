@@ -38,6 +38,8 @@ export class Groups<W> {
   readonly #groups = new Map<number, Hosted<W>>();
   /** Those that the storage is at work for. */
   readonly #awaiting = new Set<Hosted<W>>();
+  /** Those whose commands wait for more. */
+  readonly #gathering = new Set<Hosted<W>>();
   #births = 0;
   #service: HostService<W> | null = null;
 
@@ -117,11 +119,19 @@ export class Groups<W> {
 
   /** What the storage has done since the last turn. */
   onProgress(progress: Progress): void {
-    for (const hosted of this.#awaiting) this.busy.add(hosted);
-    this.#awaiting.clear();
+    for (const hosted of this.#awaiting) if (hosted.isConcerned(progress)) this.busy.add(hosted);
     for (const hosted of this.busy) hosted.onProgress(progress);
     if (progress.births !== this.#births) this.#onBirths(this.#o.storage.births());
     this.#births = progress.births;
+  }
+
+  /** Once the convoy has arrived, the commands that have waited for it take part in the turn. */
+  endGathering(): void {
+    const { convoy } = this.#o;
+    convoy.look();
+    if (convoy.isUnderWay || this.#gathering.size === 0) return;
+    for (const hosted of this.#gathering) this.busy.add(hosted);
+    this.#gathering.clear();
   }
 
   /** Those with nothing left to do cost nothing in the next turn. */
@@ -129,7 +139,9 @@ export class Groups<W> {
     for (const hosted of this.busy) {
       const { group } = hosted;
       group.endTurn();
-      if (group.awaitsStorage || group.isBlocked || !group.proposals.isEmpty) this.#awaiting.add(hosted);
+      if (group.awaitsStorage || group.isBlocked) this.#awaiting.add(hosted);
+      else this.#awaiting.delete(hosted);
+      if (!group.proposals.isEmpty) this.#gathering.add(hosted);
       if (group.node.leader === 0) this.rest.wake(hosted);
     }
     this.busy.clear();
@@ -176,7 +188,7 @@ export class Groups<W> {
   }
 
   #onGone(hosted: Hosted<W>): void {
-    for (const set of [this.busy, this.#awaiting]) set.delete(hosted);
+    for (const set of [this.busy, this.#awaiting, this.#gathering]) set.delete(hosted);
     this.#groups.delete(hosted.group.id);
     this.rest.forget(hosted);
     this.census.onGone(hosted.group.id);

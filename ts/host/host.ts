@@ -25,7 +25,6 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { Progress } from '../storage/index.js';
 import { Admission } from './admission.js';
 import { Answers } from './answers.js';
-import { Tide } from './applier.js';
 import type { Changes } from './changes.js';
 import { Convoy } from './convoy.js';
 import type { Group } from './group.js';
@@ -43,6 +42,7 @@ import type { Snapshots } from './snapshots.js';
 import { Buffers } from './stage.js';
 import type { HostOptions, HostService } from './surroundings.js';
 import { Tags } from './tags.js';
+import { Tide } from './tide.js';
 
 export type { PeerFacts } from './peer-book.js';
 export type { HostOptions, HostService } from './surroundings.js';
@@ -96,7 +96,8 @@ export class Host<W> {
       tags: this.tags,
       outbox: this.#outbox,
       buffers: this.buffers,
-      tide: new Tide(clock),
+      writeTide: new Tide(clock),
+      newsTide: new Tide(clock),
       convoy: new Convoy(),
       traffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.book.factsOf(node).levelMax : 0),
@@ -285,7 +286,7 @@ export class Host<W> {
     try {
       this.#poll();
       const { busy } = this.#groups;
-      this.#shared.convoy.look();
+      this.#groups.endGathering();
       for (const hosted of busy) hosted.advance();
       this.#service?.beforeTurn();
       for (const { group } of busy) group.propose();

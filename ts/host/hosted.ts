@@ -1,7 +1,6 @@
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Progress } from '../storage/index.js';
-import type { Tide } from './applier.js';
 import { Changes } from './changes.js';
 import type { Members } from './conf-records.js';
 import type { Convoy } from './convoy.js';
@@ -18,13 +17,16 @@ import type { Buffers } from './stage.js';
 import type { GroupListener, HostOptions } from './surroundings.js';
 import type { Tags } from './tags.js';
 import { TermGuard } from './term-guard.js';
+import type { Tide } from './tide.js';
 
 /** What the groups of a host share. */
 export interface Shared<W> extends HostOptions {
   readonly tags: Tags;
   readonly outbox: Outbox;
   readonly buffers: Buffers;
-  readonly tide: Tide;
+  /** When the store is written, and when followers hear the commit index. */
+  readonly writeTide: Tide;
+  readonly newsTide: Tide;
   readonly convoy: Convoy;
   readonly traffic: SnapshotTraffic;
   /** The highest feature level that another node understands; 0: it is away. */
@@ -76,7 +78,15 @@ export class Hosted<W> {
     const files = shared.snapshotFiles(id, shared.tags);
     this.group = new Group<W>(
       {
-        ...{ id, membership, onConf, limits, clock, tickMs, electionTicks, wake },
+        // No spread: V8 would give the options of each group a shape of their own, and look up every field by its name.
+        id,
+        membership,
+        onConf,
+        limits,
+        clock,
+        tickMs,
+        electionTicks,
+        wake,
         needsState: id !== shared.group,
         join: () => shared.join(this),
         log: storage.log,
@@ -86,7 +96,8 @@ export class Hosted<W> {
         levelMaxOf: (replica) => shared.levelMaxOf(nodeOf(replica)),
         outbox: shared.outbox,
         buffers: shared.buffers,
-        tide: shared.tide,
+        writeTide: shared.writeTide,
+        newsTide: shared.newsTide,
         convoy: shared.convoy,
         heartbeatTicks: TICKS_PER_HEARTBEAT,
         jitter: () => Math.min(electionTicks - 1, Math.floor(random() * electionTicks)),
@@ -134,11 +145,17 @@ export class Hosted<W> {
     return `term ${term}, when this replica is in ${this.group.node.term}: no cluster has had so many elections`;
   }
 
+  /** Has the storage done anything that it waits for? */
+  isConcerned({ durable, applyRuns }: Progress): boolean {
+    const { isBlocked, unconfirmed, applier } = this.group;
+    return isBlocked || unconfirmed.waitsFor(durable) || applier.hasNews(applyRuns);
+  }
+
   /** What the storage has done meanwhile. */
-  onProgress({ durable, diskFull }: Progress): void {
+  onProgress({ durable, diskFull, applyRuns }: Progress): void {
     this.group.durable(durable);
     this.#health.onProgress(diskFull);
-    if (this.group.applier.progress()) this.group.node.onApplied(this.group.applier.applied);
+    if (this.group.applier.progress(applyRuns)) this.group.node.onApplied(this.group.applier.applied);
   }
 
   /** Goes on with its snapshots: once per turn. */

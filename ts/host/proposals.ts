@@ -1,4 +1,5 @@
 import { LIMITS } from '../base/limits.js';
+import { putU32 } from '../proto/frame.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 import { type Buffers, recordBytes, Slab } from './stage.js';
 
@@ -54,10 +55,10 @@ export class Proposals<W> {
     }
     const at = this.#gathering.take(padded);
     const slab = this.#gathering.bytes;
-    new DataView(slab.buffer, slab.byteOffset).setUint32(at, length, true);
-    slab.fill(0, at + 4, at + BATCH_PREFIX_BYTES);
+    putU32(slab, at, length);
+    putU32(slab, at + 4, 0);
     slab.set(bytes.subarray(start, end), at + BATCH_PREFIX_BYTES);
-    slab.fill(0, at + BATCH_PREFIX_BYTES + length, at + padded);
+    for (let i = at + BATCH_PREFIX_BYTES + length; i < at + padded; i++) slab[i] = 0;
     record.end = at + padded;
     record.commands += commands;
     record.waiters.push(waiter);

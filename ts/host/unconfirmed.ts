@@ -39,10 +39,15 @@ export class Unconfirmed {
     } // else they are lost, as on any network
   }
 
+  /** Does anything wait for no more than `ticket`? */
+  waitsFor(ticket: number): boolean {
+    return (this.#promised[0]?.ticket ?? Number.POSITIVE_INFINITY) <= ticket;
+  }
+
   /** Everything up to `ticket` is on disk: calls `each` for what waited for it. */
   confirm(ticket: number, each: (promised: Promised) => void): void {
     for (;;) {
-      const [first] = this.#promised;
+      const first = this.#promised[0];
       if (first === undefined || first.ticket > ticket) return;
       this.#promised.shift();
       each(first);

@@ -32,6 +32,8 @@ export class Pending {
   readonly deadline: number;
   readonly from: Requester;
   fate: Fate = 'held';
+  /** Sent to this node as the leader, by somebody who knows other ways: it is refused rather than passed on. */
+  isForeign = false;
   /** What it waits for, if that is not the leader: told when it is late. A function is asked then. */
   waitsFor: string | (() => string) | null = null;
   /** Sees every answer first, also one that comes too late to be heard. */
@@ -144,6 +146,8 @@ const SLOTS = 256;
  */
 export class Deadlines {
   readonly #slots: Pending[][] = Array.from({ length: SLOTS }, () => []);
+  /** Since the last tick. Most are answered by the next one: in the wheel they would outlive their use by seconds. */
+  #young: Pending[] = [];
   #slot: number;
 
   constructor(now: number) {
@@ -151,6 +155,10 @@ export class Deadlines {
   }
 
   add(pending: Pending): void {
+    this.#young.push(pending);
+  }
+
+  #place(pending: Pending): void {
     // In the slot behind the deadline's own, so that a slot's deadlines have all passed when it is looked at.
     const slot = Math.floor(pending.deadline / SLOT_MS) + 1;
     const near = Math.min(Math.max(slot, this.#slot + 1), this.#slot + SLOTS - 1);
@@ -159,12 +167,14 @@ export class Deadlines {
 
   /** Answers all that is still open. */
   failAll(error: (inDoubt: boolean) => EraftError): void {
-    const all = this.#slots.flatMap((slot) => slot.splice(0));
+    const all = [...this.#slots, this.#young].flatMap((slot) => slot.splice(0));
     for (const pending of all) pending.fail(error(pending.isInDoubt));
   }
 
   /** Calls `late` with whatever is still open and past its deadline. */
   advance(now: number, late: (pending: Pending) => void): void {
+    for (const pending of this.#young) if (!pending.abandoned()) this.#place(pending);
+    this.#young = [];
     const to = Math.floor(now / SLOT_MS);
     const from = Math.max(this.#slot + 1, to - SLOTS + 1);
     this.#slot = Math.max(this.#slot, to);
@@ -176,7 +186,7 @@ export class Deadlines {
       for (const pending of due) {
         if (pending.abandoned()) continue;
         if (pending.deadline <= now) late(pending);
-        else this.add(pending);
+        else this.#place(pending);
       }
     }
   }

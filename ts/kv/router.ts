@@ -5,7 +5,7 @@ import type { Host } from '../host/host.js';
 import { replicaAt } from '../host/shard-members.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../proto/backup-frames.js';
 import { decodeCloseView, encodeCloseView, encodeError, encodeStatusReply } from '../proto/control-frames.js';
-import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader } from '../proto/frame.js';
+import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader, requestOf } from '../proto/frame.js';
 import { decodeMembersRequest } from '../proto/members.js';
 import { decodePlacementRequest } from '../proto/placement.js';
 import { decodeReadHead } from '../proto/read-batch.js';
@@ -60,8 +60,7 @@ const DEADLINE_MS_MAX = 600_000;
 export class Router {
   readonly #parts: RouterParts;
   readonly #views: Views;
-  readonly #foreign = new WeakSet<Pending>(); // sent to us as the leader, by whoever knows other ways
-  readonly #direct = new WeakSet<Requester>(); // who send only such
+  readonly #direct = new WeakSet<Requester>(); // who send nothing but what is for a leader
   #closed: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(parts: RouterParts) {
@@ -95,12 +94,12 @@ export class Router {
       }
       header = readFrameHeader(frame);
     } catch (error) {
-      const request = frame.length >= 12 ? Buffer.from(frame.buffer, frame.byteOffset).readUInt32LE(8) : 0;
+      const request = frame.length >= 12 ? requestOf(frame) : 0;
       from.reply(encodeError(asEraftError(error), this.#parts.host.group.id, request));
       return;
     }
     const pending = this.#pending(from, header, header.deadlineMs);
-    if (this.#direct.has(from)) this.#foreign.add(pending);
+    pending.isForeign = this.#direct.has(from);
     this.#route(frame, header, pending);
   }
 
@@ -113,7 +112,7 @@ export class Router {
   takeForwarded(frame: Uint8Array, from: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
     const pending = this.#pending(from, header, deadlineMs);
-    this.#foreign.add(pending);
+    pending.isForeign = true;
     this.#route(frame, header, pending);
   }
 
@@ -172,7 +171,7 @@ export class Router {
 
   /** To a node that has the group. Whoever passes something on knows one that has it, or had it a moment ago: it is to look again. */
   #toOthers(frame: Uint8Array, pending: Pending): void {
-    if (this.#foreign.has(pending)) this.#parts.context.notLeader(pending);
+    if (pending.isForeign) this.#parts.context.notLeader(pending);
     else this.#parts.elsewhere.take(frame, pending);
   }
 
@@ -226,7 +225,7 @@ export class Router {
   /** Here if we lead; to the leader if there is one that can be reached; else later, as while somebody takes over from us. */
   #toLeader(frame: Uint8Array, pending: Pending, { group, waiting, hints }: Shard, here: () => void): void {
     const { node } = group;
-    const foreign = this.#foreign.has(pending);
+    const foreign = pending.isForeign;
     const waits = !foreign && !waiting.isEmpty; // behind those that came before
     if (waits || node.successor !== 0) waiting.take(frame, pending);
     else if (node.role === 'leader') here();
@@ -254,7 +253,7 @@ export class Router {
       return;
     }
     let elsewhere: (() => boolean) | null = null;
-    if (pinned && !this.#foreign.has(pending)) {
+    if (pinned && !pending.isForeign) {
       const copy = copyOf(frame, 0, frame.length);
       elsewhere = () => this.#scanElsewhere(copy, pending, shard);
     }
@@ -270,7 +269,7 @@ export class Router {
   #onCloseView(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const view = decodeCloseView(frameBody(frame));
     this.#views.forget(view);
-    if (this.#foreign.has(pending)) this.#parts.context.machine.closeView(view);
+    if (pending.isForeign) this.#parts.context.machine.closeView(view);
     else this.#closeView(view, shard.group.id);
     pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
   }
@@ -282,7 +281,7 @@ export class Router {
     if (request.replica === host.membership.id) backups.take(request, pending);
     else if (request.replica === 0 && isHere) backups.take(request, pending);
     else if (request.replica === 0) this.#toOthers(frame, pending);
-    else if (this.#foreign.has(pending) || !forwards.take(frame, pending, request.replica)) {
+    else if (pending.isForeign || !forwards.take(frame, pending, request.replica)) {
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `replica ${request.replica}, which makes the backup, cannot be reached`,
@@ -294,7 +293,7 @@ export class Router {
     const job = decodeCompactRequest(frameBody(frame));
     const { compactions } = this.#parts;
     const { group, request } = pending;
-    if (this.#foreign.has(pending)) pending.reply(encodeCompactReply([compactions.own(job)], group, request));
+    if (pending.isForeign) pending.reply(encodeCompactReply([compactions.own(job)], group, request));
     else {
       void compactions
         .everywhere(job, this.#halfOf(pending))
@@ -319,7 +318,7 @@ export class Router {
   #onStatus(pending: Pending): void {
     const { group, request } = pending;
     const answer = (status: unknown): void => pending.reply(encodeStatusReply(JSON.stringify(status), group, request));
-    if (this.#foreign.has(pending)) answer(this.#parts.board.own());
+    if (pending.isForeign) answer(this.#parts.board.own());
     else void this.#parts.board.cluster(this.#halfOf(pending)).then(answer);
   }
 }

@@ -85,6 +85,11 @@ export function writeFrameHeader(
   putU32(frame, at + 12, deadlineMs);
 }
 
+/** The request number alone. */
+export function requestOf(frame: Uint8Array): number {
+  return u32At(frame, 8);
+}
+
 /** Where the sender of a request believes that the shard ends: the group that follows it, or its own if none does. 0: not said. */
 export function neighbourOf(frame: Uint8Array): number {
   return u32At(frame, 0) >>> 8;
@@ -123,7 +128,7 @@ function u32At(bytes: Uint8Array, at: number): number {
   );
 }
 
-function putU32(bytes: Uint8Array, at: number, value: number): void {
+export function putU32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value;
   bytes[at + 1] = value >>> 8;
   bytes[at + 2] = value >>> 16;

@@ -41,8 +41,14 @@ export class RaftNode extends LeaderView {
     this.#config = config;
     this.#ballot = new Ballot(initial.hardState);
     this.#followership = new Followership(this.log, this.id, this.term, initial.compactedIndex);
-    const parts = { log, ballot: this.#ballot, followership: this.#followership, reads: this.#reads };
-    this.#handout = new Handout({ ...parts, outbox: this.#outbox }, initial.appliedIndex);
+    const parts = {
+      log,
+      ballot: this.#ballot,
+      followership: this.#followership,
+      reads: this.#reads,
+      outbox: this.#outbox,
+    };
+    this.#handout = new Handout(parts, initial.appliedIndex);
   }
 
   get role(): Role {

@@ -8,7 +8,7 @@ import { EraftError, type ErrorCode } from '../base/errors.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, type FrameHeader, readFrameHeader } from '../proto/frame.js';
+import { DEFAULT_GROUP, FRAME, type FrameHeader, readFrameHeader, requestOf } from '../proto/frame.js';
 import type { ConnectionEvents, FrontConnection } from './front.js';
 import type { ServerLimits } from './limits.js';
 import type { Unread } from './unread.js';
@@ -16,7 +16,6 @@ import type { Unread } from './unread.js';
 /** RFC 6455, 7.4.1. */
 export const CLOSE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
 
-const REQUEST_AT = 8;
 /** Copying so much costs more than a write of its own. */
 const LARGE_BYTES = 64 * 1024;
 
@@ -338,8 +337,4 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#timer?.cancel();
     this.#timer = undefined;
   }
-}
-
-function requestOf(frame: Uint8Array): number {
-  return new DataView(frame.buffer, frame.byteOffset, frame.byteLength).getUint32(REQUEST_AT, true);
 }

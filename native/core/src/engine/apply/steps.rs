@@ -96,7 +96,8 @@ pub(super) fn write_all(
         group.revision.store(applied.revision, Ordering::Release);
         group.applied.store(applied.index, Ordering::Release);
     }
-    core.upkeep.apply_runs.fetch_add(1, Ordering::Relaxed);
+    // Last: who sees the count change finds the indexes.
+    core.upkeep.apply_runs.fetch_add(1, Ordering::Release);
     Ok(())
 }
 

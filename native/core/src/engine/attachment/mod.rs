@@ -169,7 +169,7 @@ impl Attachment {
                 log_bytes: log.bytes,
                 store_bytes: core.upkeep.store_bytes.load(Ordering::Relaxed),
                 queued_bytes: log.queued_bytes as u64,
-                apply_runs: core.upkeep.apply_runs.load(Ordering::Relaxed),
+                apply_runs: core.upkeep.apply_runs.load(Ordering::Acquire),
                 flush_runs: core.upkeep.flush_runs.load(Ordering::Relaxed),
                 births: core.births.count.load(Ordering::Acquire),
             })
