@@ -253,3 +253,14 @@ for (const place of ['leader', 'follower'] as const) {
     assert.equal(sim.node(leader).metrics().storage?.storeViews, 2);
   });
 }
+
+test('large answers for the clients of another node wait for the network, and none is lost', async () => {
+  await using sim = await Simulation.start({ seed: 311 });
+  const leader = sim.untilLeader();
+  const value = new Uint8Array(LIMITS.valueBytesMax);
+  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
+  sim.hub.weather = () => ({ delays: [50], inOrder: true });
+  const client = new Client(sim, sim.ids.find((id) => id !== leader) ?? 0);
+  for (let n = 0; n < 128; n += 1) client.send(readFrame(['large']));
+  assert.deepEqual(new Set(await client.answered()), new Set(['values']));
+});

@@ -1,5 +1,6 @@
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
+import type { Room } from '../base/room.js';
 import type { Host } from '../host/host.js';
 import { decodeForward, encodeForward, firstNumber, PEER_FRAME } from '../proto/peer-frames.js';
 import { copyOf } from '../proto/table.js';
@@ -119,8 +120,8 @@ export class PeerRequester implements Requester {
     return this.#network.connected(this.node);
   }
 
-  get ready(): boolean {
-    return this.#network.queuedBytes(this.node) < UNSENT_BYTES_MAX;
+  get room(): Room {
+    return this.#network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
   }
 
   reply(frame: Uint8Array): void {
