@@ -55,13 +55,13 @@ export function move(options: BulkOptions, context: BenchContext): Promise<Row[]
 /** Ends when the databases have merged what was written: that is the cost of filling, and would hide the cost of the event. */
 async function fillHalves(
   { client, cluster }: ShardedStore,
-  { megabytes }: BulkOptions,
+  { megabytes, seconds }: BulkOptions,
   { note }: BenchContext,
 ): Promise<void> {
   note(`writing ${megabytes} MB into one shard`);
   const halves = HALVES.map((prefix) => below(client, prefix));
   await Promise.all(halves.map((half) => fill(fillPlan(megabytes / HALVES.length), [half], () => undefined)));
-  await untilQuiet(cluster.pids, { windowMs: 15_000, patienceMs: 120_000 });
+  await untilQuiet(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
 }
 
 /** The keys that begin so. */

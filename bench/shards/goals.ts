@@ -19,8 +19,9 @@ const goal = (part: Part, what: string, unit: Goal['unit'], floor: number, aim: 
 };
 
 export const GOALS = {
-  loadThroughput: goal('load', 'throughput, many shards / one', '×', 0.7, 0.95),
-  loadP99: goal('load', 'p99, one shard / many', '×', 0.7, 0.95),
+  loadSteady: goal('load', 'steady: throughput, many shards / one', '×', 0.7, 0.95),
+  loadP99: goal('load', 'steady: p99, one shard / many', '×', 0.7, 0.95),
+  loadThroughput: goal('load', 'full: throughput, many shards / one', '×', 0.7, 0.95),
   idleProcessor: goal('idle', 'of a core, a node', ' %', 5, 1),
   idleMemory: goal('idle', 'memory for a group', ' KB', 50, 10),
   death: goal('death', 'until all groups lead, / election timeout', '×', 3, 1.5),

@@ -16,7 +16,7 @@ export interface LoadOptions {
 
 const KEYS = 10_000;
 
-/** Throughput where each answer starts the next put, p99 at a steady rate. */
+/** At a steady rate, and at full speed: where each answer starts the next put. */
 export function load(options: LoadOptions, context: BenchContext): Promise<Row[]> {
   return withStore(context, 'one', (one) =>
     withStore(context, 'many', async (many) => {
@@ -26,13 +26,16 @@ export function load(options: LoadOptions, context: BenchContext): Promise<Row[]
       const most = await compare(one, many, full, options, context);
       const steady = await compare(one, many, { ...full, rate }, options, context);
       const from = (a: number, b: number, unit: string): string => `${figure(a)} and ${figure(b)} ${unit}`;
-      return [
+      const throughput = (name: 'loadSteady' | 'loadThroughput', of: typeof most): Row =>
         rowOf(
-          'loadThroughput',
-          most.many.opsPerSecond / most.one.opsPerSecond,
-          from(most.many.opsPerSecond, most.one.opsPerSecond, 'puts/s'),
-        ),
+          name,
+          of.many.opsPerSecond / of.one.opsPerSecond,
+          from(of.many.opsPerSecond, of.one.opsPerSecond, 'puts/s'),
+        );
+      return [
+        throughput('loadSteady', steady),
         rowOf('loadP99', steady.one.p99Ms / steady.many.p99Ms, from(steady.one.p99Ms, steady.many.p99Ms, 'ms')),
+        throughput('loadThroughput', most),
       ];
     }),
   );
