@@ -205,7 +205,7 @@ test('a shard that has hardly begun outlives a loss of power everywhere', async 
   const again = sim.untilLeader();
   const reader = new Asker(sim);
   const read = reader.ask(again, of(4, readFrame(['h'], { deadlineMs: 20_000 })));
-  assert.deepEqual(read.kind === 'values' && read.values, ['kept']);
+  assert.deepEqual(read.kind === 'values' ? read.values : read, ['kept']);
 });
 
 test('a node that is called for a shard that a split has just made there keeps what it has', async () => {

@@ -1,4 +1,4 @@
-import type { Rows } from '../../ts/cluster/controller.js';
+import type { Rows } from '../../ts/cluster/rows.js';
 import type { SystemCommand } from '../../ts/proto/system-frames.js';
 
 /** The cluster's own rows, in memory. */

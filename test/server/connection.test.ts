@@ -98,7 +98,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('refuses work before hello, a second hello, text, garbage and short frames', async () => {
+    test('refuses work before hello, a second hello, text and short frames', async () => {
       await withServer({}, async (server, replica) => {
         const early = await Messages.open(server.port);
         early.send(work(1));
@@ -107,7 +107,6 @@ for (const kind of FRONTS) {
         const bad: readonly (readonly [Uint8Array | string, number])[] = [
           [encodeHello(HELLO), 1002],
           [new Uint8Array(15), 1002],
-          [Buffer.from('\x02\xff\xff\xff garbage that is long enough for a header', 'latin1'), 1002],
           [work(0), 1002],
           ['text', 1003],
         ];

@@ -39,6 +39,7 @@ for (const kind of FRONTS) {
         const moved = await post(`op=move&id=${id}&nodes=1`);
         const { nodes, pinned } = moved.shards[1] ?? {};
         assert.deepEqual([nodes, pinned], [[1], true]);
+        assert.equal((await post(`op=lead&id=${id}&node=1`)).shards[1]?.wantedLeader, 1);
         assert.equal((await post(`op=release&id=${id}`)).shards[1]?.pinned, false);
         assert.equal((await get('?at=1')).number, 1);
       }));
@@ -48,11 +49,13 @@ for (const kind of FRONTS) {
         const wrong: readonly (readonly [string, string, RegExp])[] = [
           ['GET', 'at=7', /configuration 7 is not kept/],
           ['GET', 'at=0', /at must be a whole number/],
-          ['POST', 'op=join', /op must be split, move, release or replicas/],
+          ['POST', 'op=join', /op must be split, move, lead, release or replicas/],
           ['POST', 'op=split', /the parameter key is missing/],
           ['POST', 'op=move&id=1', /the parameter nodes is missing/],
           ['POST', 'op=move&id=1&nodes=1,b', /each of nodes must be a whole number/],
           ['POST', 'op=move&id=1&nodes=9', /there is no node 9/],
+          ['POST', 'op=move&id=1&nodes=1', /never split/],
+          ['POST', 'op=lead&id=1&node=1', /never split/],
           ['POST', 'op=release&id=9', /there is no shard 9/],
           ['POST', 'op=replicas&count=2', /count must be odd/],
         ];

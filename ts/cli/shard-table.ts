@@ -30,7 +30,7 @@ export function isUnusable({ nodes }: ShardStatus, away: readonly number[]): boo
 export function shardTable(shards: readonly ShardStatus[], isNow = true, away: readonly number[] = []): string[] {
   const rows = [['shard', 'from key', 'nodes', ...(isNow ? ['leader', 'size'] : []), '']];
   for (const shard of shards) {
-    const { id, start, nodes, leader, bytes, learners, pinned, wanted = [] } = shard;
+    const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
     const missing = nodes.filter((node) => away.includes(node));
     const leads = leader === null || missing.includes(leader) ? 'NONE' : String(leader);
     const moments = isNow ? [leads, bytes === 0 ? '-' : amount(bytes)] : [];
@@ -38,6 +38,7 @@ export function shardTable(shards: readonly ShardStatus[], isNow = true, away: r
       missing.length === 0 ? '' : `${missing.join(' and ')} away${isUnusable(shard, away) ? ': CANNOT BE USED' : ''}`,
       learners.length > 0 ? `going to ${learners.join(', ')}` : '',
       pinned !== true ? '' : isSame(nodes, wanted) ? 'stays there' : `wanted on ${wanted.join(', ')}`,
+      wantedLeader === null ? '' : `${wantedLeader} is to lead`,
     ];
     const remark = remarks.filter((each) => each !== '').join(', ');
     rows.push([String(id), readableKey(start), nodes.join(', '), ...moments, remark]);

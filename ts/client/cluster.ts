@@ -22,6 +22,8 @@ import { keyEmpty, keyTooLarge } from './write-intake.js';
 export type { NodeInfo } from '../proto/members.js';
 export type { Configuration, ShardInfo } from './placement.js';
 
+type LeadOptions = CallOptions & { readonly shard?: number | undefined };
+
 /**
  * Each change resolves when it is in force, with the nodes or shards as they are then. It goes on when its caller gives up. Asking
  * again for what is so already does no harm.
@@ -32,8 +34,12 @@ export interface Cluster {
   remove(node: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
   /** `by`, which has joined, takes the place of `node`, as soon as it holds all data. */
   replace(node: number, by: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
-  /** This node is to lead from now on, until it stops or is cut off. Once there are several shards, each keeps its own leader. */
-  lead(node: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
+  /**
+   * This node is to lead from now on, until it stops or is cut off. Once there are several shards, each keeps its own leader.
+   *
+   * @param o.shard - it is to lead this shard instead: whenever it has the shard and is well, until `release`
+   */
+  lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]>;
   /** So many nodes are to vote: an odd number. Those that have joined become voters by themselves while there are fewer. */
   setVoters(count: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
   /** @param o.at - the number of an earlier configuration, one of the last 1,000 */
@@ -42,7 +48,7 @@ export interface Cluster {
   split(key: Bytes, o?: CallOptions): Promise<Configuration>;
   /** The shard goes to these nodes, and stays there until `release`. It is served all the while. */
   move(shard: number, nodes: readonly number[], o?: CallOptions): Promise<Configuration>;
-  /** The cluster may have the shard live elsewhere again. */
+  /** The cluster chooses again where the shard lives, and who leads it. */
   release(shard: number, o?: CallOptions): Promise<Configuration>;
   /** Each shard is to live on so many nodes: an odd number. Resolves when that is known; then shards begin to move. */
   setReplicas(count: number, o?: CallOptions): Promise<Configuration>;
@@ -67,8 +73,10 @@ export class LinkedCluster implements Cluster {
     return await this.#changeMembers({ what: 'replace', id: idOf(node, 'node'), by: idOf(by, 'by') }, o);
   }
 
-  async lead(node: number, o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'lead', id: idOf(node, 'node') }, o);
+  async lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]> {
+    if (o?.shard === undefined) return await this.#changeMembers({ what: 'lead', id: idOf(node, 'node') }, o);
+    await this.#changeShards({ what: 'lead', shard: idOf(o.shard, 'shard'), node: idOf(node, 'node') }, o);
+    return await change(this.nodes(o), undefined);
   }
 
   async setVoters(count: number, o?: CallOptions): Promise<readonly NodeInfo[]> {

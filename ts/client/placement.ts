@@ -22,6 +22,8 @@ export interface ShardInfo {
   readonly pinned: boolean;
   /** The nodes that `move` has named; it may still be on its way, or wait for one that is away or has no room. */
   readonly wanted: readonly number[];
+  /** The node that `lead` has named, if any. */
+  readonly wantedLeader: number | null;
 }
 
 /** Which shards there are, and where. Each change of that makes a configuration with the next number. */
@@ -36,13 +38,14 @@ export function configurationOf({ number, shards }: Told): Configuration {
   return { number, shards: shards.map(shardOf) };
 }
 
-function shardOf({ shard: id, start, end, leader, nodes, learners, bytes, pinned, wanted }: ToldShard): ShardInfo {
+function shardOf(told: ToldShard): ShardInfo {
+  const { shard: id, start, end, leader, nodes, learners, bytes, pinned, wanted, wantedLeader = null } = told;
   return {
     id,
     start: bytesOf(start),
     end: end === '' ? undefined : bytesOf(end),
     nodes: [...nodes].sort((a, b) => a - b),
-    ...{ learners, leader: leader === 0 ? null : leader, bytes, pinned, wanted },
+    ...{ learners, leader: leader === 0 ? null : leader, bytes, pinned, wanted, wantedLeader },
   };
 }
 

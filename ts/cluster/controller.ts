@@ -1,20 +1,11 @@
 import { EraftError } from '../base/errors.js';
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
 import type { Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
-import type { SystemCommand } from '../proto/system-frames.js';
 import type { Atlas } from './atlas.js';
+import { Choices } from './choices.js';
 import { History } from './history.js';
 import { type PlanNode, planPlacement } from './plan.js';
-
-/** Rows of text that are replicated to all nodes, apart from clients' keys. There are none before there are several shards. */
-export interface Rows {
-  /** Those whose keys begin with `prefix`, ascending; or the last ones first. */
-  scan(prefix: string, limit?: number, reverse?: boolean): Promise<ReadonlyMap<string, string>>;
-  /** All of it or nothing. False: `absent` is there, and nothing was done. */
-  write(commands: readonly SystemCommand[], absent?: string): Promise<boolean>;
-  /** Counts up: nobody is given the same number twice. */
-  next(counter: string): Promise<number>;
-}
+import type { Rows } from './rows.js';
 
 export interface ControllerPorts {
   readonly atlas: Atlas;
@@ -44,9 +35,6 @@ const SLOW_MS = 600_000;
 /** The state of all groups of a node stands at the beginning of each segment of its log. */
 const SHARDS_OF_NODE_MAX = 5_000;
 const WISHES_MAX = 256;
-const PIN = 'pin/';
-const REPLICAS = 'setting/replicas';
-const REPLICAS_DEFAULT = 3;
 
 interface Move {
   readonly to: readonly number[];
@@ -74,11 +62,10 @@ interface Wish {
 export class Controller {
   readonly #o: ControllerPorts;
   readonly #history: History;
-  readonly #pins = new Map<number, readonly number[]>();
+  readonly #choices: Choices;
   /** Shards on their way to these nodes: they go on, whatever would be better meanwhile. */
   readonly #moving = new Map<number, Move>();
   #wishes: Wish[] = [];
-  #replicas = REPLICAS_DEFAULT;
   #state: 'idle' | 'loading' | 'ready' = 'idle';
   #busy = false;
   #lookedAt = Number.NEGATIVE_INFINITY;
@@ -90,6 +77,7 @@ export class Controller {
   constructor(ports: ControllerPorts) {
     this.#o = ports;
     this.#history = new History(ports.rows);
+    this.#choices = new Choices(ports.rows);
   }
 
   /** The configuration of now, as far as this node knows. */
@@ -109,21 +97,19 @@ export class Controller {
       done(new EraftError('ERAFT_OVERLOADED', `${WISHES_MAX} changes of shards wait already`));
       return;
     }
-    if (request.what === 'move' || request.what === 'release') this.#overtake(request);
+    if ('shard' in request) this.#overtake(request);
     this.#wishes.push({ request, isWanted, done, id: 0 });
     this.#seen = -1;
     this.#o.wake();
   }
 
-  /** Who waits for this shard to be elsewhere would undo what is asked now. */
-  #overtake(by: PlacementRequest & { readonly what: 'move' | 'release' }): void {
+  /** Who waits for something else of this shard would undo what is asked now. */
+  #overtake(by: PlacementRequest & { readonly shard: number }): void {
     const isOvertaken = ({ request }: Wish): boolean =>
-      request.what === 'move' &&
-      request.shard === by.shard &&
-      (by.what === 'release' || !isSame(request.nodes, by.nodes));
+      'shard' in request && request.shard === by.shard && undoes(by, request);
     const overtaken = this.#wishes.filter(isOvertaken);
     this.#wishes = this.#wishes.filter((wish) => !overtaken.includes(wish));
-    const why = `a later request decides where shard ${by.shard} lives`;
+    const why = `a later request decides where shard ${by.shard} lives, or who leads it`;
     for (const { done } of overtaken) done(new EraftError('ERAFT_BAD_REQUEST', why));
   }
 
@@ -175,10 +161,10 @@ export class Controller {
     if (this.#isSharded && !this.#o.atlas.isWhole) return;
     for (const wish of [...this.#wishes]) await this.#grant(wish);
     if (!this.#isSharded || !this.#o.atlas.isWhole) return;
-    await this.#endPins();
+    await this.#endChoices();
     if (now - this.#planned.at < LOOK_MS) return;
     // It is planned anew when something has changed; and now and then while something is missing, since orders may get lost.
-    const state = JSON.stringify([this.#o.atlas.version, [...this.#pins], this.#replicas, this.#o.nodes()]);
+    const state = JSON.stringify([this.#o.atlas.version, this.#choices, this.#o.nodes()]);
     if (state === this.#planned.state && (this.#planned.isSo || now - this.#planned.at < AGAIN_MS)) return;
     this.#planned = { state, at: now, isSo: false };
     const isSo = this.#place(now);
@@ -190,12 +176,7 @@ export class Controller {
     this.#state = 'loading';
     await this.#history.load();
     this.#remember();
-    this.#pins.clear();
-    for (const [key, nodes] of await this.#o.rows.scan(PIN)) {
-      this.#pins.set(Number(key.slice(PIN.length)), JSON.parse(nodes) as number[]);
-    }
-    const settings = await this.#o.rows.scan(REPLICAS);
-    this.#replicas = Number(settings.get(REPLICAS) ?? REPLICAS_DEFAULT);
+    await this.#choices.load();
     this.#state = 'ready';
   }
 
@@ -240,36 +221,32 @@ export class Controller {
   async #isGranted(wish: Wish): Promise<boolean> {
     const { request } = wish;
     if (request.what === 'shards') return true;
-    if (request.what === 'replicas') return await this.#setReplicas(request.count);
     if (request.what === 'split') return await this.#split(wish, Buffer.from(request.key, 'base64').toString('latin1'));
-    const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
-    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `there is no shard ${request.shard}`);
-    if (request.what === 'release') {
-      if (this.#pins.has(request.shard)) await this.#o.rows.write([{ delete: PIN + request.shard }]);
-      this.#pins.delete(request.shard);
+    if (request.what === 'replicas') {
+      this.#demandShards();
+      await this.#choices.setReplicas(request.count);
       return true;
     }
-    return await this.#move(shard, request.nodes);
-  }
-
-  /** A node that was removed never comes back: a shard that was to live there may live anywhere. */
-  async #endPins(): Promise<void> {
-    const members = new Set(this.#o.nodes().map(({ id }) => id));
-    const ended = [...this.#pins].filter(([, nodes]) => !nodes.every((id) => members.has(id))).map(([group]) => group);
-    if (ended.length === 0) return;
-    await this.#o.rows.write(ended.map((group) => ({ delete: PIN + group })));
-    for (const group of ended) this.#pins.delete(group);
-  }
-
-  /** @throws EraftError when there is only one shard: it lives on the nodes that vote */
-  async #setReplicas(count: number): Promise<boolean> {
-    if (!this.#isSharded) {
-      const advice = 'It lives on the nodes that vote: eraft node voters';
-      throw new EraftError('ERAFT_BAD_REQUEST', `the store is one shard, which was never split. ${advice}`);
-    }
-    if (this.#replicas !== count) await this.#o.rows.write([{ put: REPLICAS, value: `${count}` }]);
-    this.#replicas = count;
+    const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
+    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `there is no shard ${request.shard}`);
+    if (request.what === 'move') return await this.#move(shard, request.nodes);
+    if (request.what === 'lead') return await this.#lead(shard, request.node);
+    await this.#choices.release(request.shard);
     return true;
+  }
+
+  /** A node that was removed never comes back: what was chosen for it has ended. */
+  async #endChoices(): Promise<void> {
+    const members = new Set(this.#o.nodes().map(({ id }) => id));
+    await this.#choices.pins.end((_, nodes) => !nodes.every((id) => members.has(id)));
+    await this.#choices.leaders.end((_, node) => !members.has(node));
+  }
+
+  /** @throws EraftError when there is only one shard */
+  #demandShards(): void {
+    if (this.#isSharded) return;
+    const advice = 'It lives on the nodes that vote: eraft node voters, eraft node lead';
+    throw new EraftError('ERAFT_BAD_REQUEST', `the store is one shard, which was never split. ${advice}`);
   }
 
   async #split(wish: Wish, key: string): Promise<boolean> {
@@ -302,12 +279,19 @@ export class Controller {
     const unknown = to.filter((id) => !this.#o.nodes().some((node) => node.id === id));
     if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `there is no node ${unknown.join(', ')}`);
     const wanted = [...new Set(to)].sort((a, b) => a - b);
-    if (JSON.stringify(this.#pins.get(group)) !== JSON.stringify(wanted)) {
-      await this.#o.rows.write([{ put: PIN + group, value: JSON.stringify(wanted) }]);
-      this.#pins.set(group, wanted);
-      this.#moving.delete(group);
-    }
+    this.#demandShards();
+    if (await this.#choices.pins.set(group, wanted)) this.#moving.delete(group);
     return learners.length === 0 && isSame(nodes, wanted) && (leader === 0 || nodes.includes(leader));
+  }
+
+  async #lead({ group, nodes, leader }: ShardFacts, node: number): Promise<boolean> {
+    this.#demandShards();
+    if (!nodes.includes(node)) {
+      const why = `it lives on node ${nodes.join(', ')}. Move it there first`;
+      throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} cannot lead shard ${group}: ${why}`);
+    }
+    await this.#choices.leaders.set(group, node);
+    return leader === node;
   }
 
   /** Says what is missing between what should be and what is. @returns whether that is nothing */
@@ -327,10 +311,10 @@ export class Controller {
       to.every((id) => known.some((node) => node.id === id && node.stays));
     for (const [group, { to }] of this.#moving) if (!alive(to)) this.#moving.delete(group);
     const asPlanned = shards.map(({ group, nodes: now, leader }) => {
-      const pinned = this.#moving.get(group)?.to ?? this.#pins.get(group) ?? null;
-      return { group, nodes: now, leader, pinned };
+      const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
+      return { group, nodes: now, leader, pinned, wantedLeader: this.#choices.leaders.get(group) };
     });
-    const { placements, leaders } = planPlacement(known, asPlanned, this.#replicas);
+    const { placements, leaders } = planPlacement(known, asPlanned, this.#choices.replicas);
     const isFit = (to: readonly number[]): boolean => known.every((node) => node.isFit || !to.includes(node.id));
     const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
     const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group)); // others cannot move
@@ -351,14 +335,23 @@ export class Controller {
   }
 
   #infoOf({ group, start, nodes, learners, leader, bytes }: ShardFacts, end: string): ShardInfo {
+    const wanted = this.#choices.pins.get(group);
     return {
       shard: group,
       start: Buffer.from(start, 'latin1').toString('base64'),
       end: Buffer.from(end, 'latin1').toString('base64'),
-      ...{ nodes, learners, leader, bytes, pinned: this.#pins.has(group) },
-      wanted: this.#pins.get(group) ?? [],
+      ...{ nodes, learners, leader, bytes, pinned: wanted !== undefined },
+      wanted: wanted ?? [],
+      wantedLeader: this.#choices.leaders.get(group),
     };
   }
+}
+
+/** Of two requests about one shard. */
+function undoes(later: PlacementRequest, earlier: PlacementRequest): boolean {
+  if (later.what === 'release') return earlier.what !== 'release';
+  if (later.what === 'move') return earlier.what === 'move' && !isSame(earlier.nodes, later.nodes);
+  return later.what === 'lead' && earlier.what === 'lead' && earlier.node !== later.node;
 }
 
 function isSame(a: readonly number[], b: readonly number[]): boolean {

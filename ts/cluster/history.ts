@@ -1,6 +1,6 @@
 import type { Configuration, ShardInfo } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
-import type { Rows } from './controller.js';
+import type { Rows } from './rows.js';
 
 const CONFIGURATION = 'config/';
 const SHARD = 'shard/';

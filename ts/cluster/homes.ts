@@ -92,13 +92,15 @@ export class Home {
       );
   }
 
-  /** The leader stays if its node keeps the shard. Else the heir with the fewest leaderships takes over. */
+  /** Unless another one is wanted, the leader stays if its node keeps the shard. Else the heir with the fewest leaderships takes over. */
   settleLeader(): void {
     if (this.shard.leader === 0) return;
     const kept =
       this.#holders === this.before ? this.before : this.before.filter((each) => this.#holders.includes(each));
     this.#heirs = kept.every((holder) => holder.isFit) ? kept : kept.filter((holder) => holder.isFit);
-    let next = kept.find((holder) => holder.id === this.shard.leader);
+    const wanted = this.#heirs.find((heir) => heir.id === this.shard.wantedLeader);
+    if (wanted !== undefined) this.#heirs = [wanted];
+    let next = wanted ?? kept.find((holder) => holder.id === this.shard.leader);
     if (next === undefined) {
       for (const heir of this.#heirs) if (next === undefined || heir.leaderships < next.leaderships) next = heir;
     }

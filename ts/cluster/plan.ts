@@ -36,6 +36,8 @@ export interface PlanShard {
   readonly leader: number;
   /** These nodes, whatever else would be better; null: anywhere. Others take the place of those that are gone or unfit. */
   readonly pinned: readonly number[] | null;
+  /** This node leads whenever it holds the shard and is fit, however many others it leads. */
+  readonly wantedLeader?: number | undefined;
 }
 
 export interface Plan {

@@ -46,6 +46,8 @@ export interface ReplicaLimits {
   /** Followers apply in bulk: when so many log bytes wait, or the first of them has waited so long. */
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
+  /** The shards of a node that has been away for so long go to others. */
+  readonly replaceAfterMs: number;
 }
 
 export const REPLICA_LIMITS: ReplicaLimits = {
@@ -69,6 +71,7 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   snapshotStreamsMax: 2,
   applyLagBytesMax: 4 * MiB,
   applyIdleMs: 50,
+  replaceAfterMs: 600_000,
 };
 
 export interface HostTimes {

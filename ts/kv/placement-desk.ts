@@ -7,9 +7,12 @@ import type { Pending } from './pending.js';
 import type { Requester } from './requester.js';
 import { SystemRows } from './system-rows.js';
 
-/** A node that is away for so long is replaced where another one is free. */
-const REPLACE_AFTER_MS = 600_000;
 const LATE = 'it was not done in time, and may still be done';
+const DISK = {
+  full: 'is full. Make room',
+  stalled: 'does not answer. Check it',
+  doubtful: 'was full or stalled lately. Wait ten minutes',
+} as const;
 
 /** It is to leave the cluster, as long as somebody waits for that. */
 interface Leaver {
@@ -54,14 +57,32 @@ export class PlacementDesk {
   }
 
   #whyLate(request: PlacementRequest): string {
-    if (request.what !== 'move') return `${LATE}. Ask again`;
-    const { host, network } = this.#context;
+    if (request.what !== 'move' && request.what !== 'lead') return `${LATE}. Ask again`;
     const { shard } = request;
-    if (host.atlas.find(shard)?.leader === 0)
+    if (this.#context.host.atlas.find(shard)?.leader === 0)
       return `${LATE}: shard ${shard} has no leader, and cannot move while most of its nodes are away. Start them`;
-    const away = request.nodes.filter((id) => id !== host.membership.id && !network.connected(id));
-    if (away.length === 0) return `${LATE}. Ask again`;
-    return `${LATE}: node ${away.join(', ')} cannot be reached. Start it, or move the shard to others`;
+    const nodes = request.what === 'move' ? request.nodes : [request.node];
+    const obstacle = nodes.map((id) => this.#whyUnfit(id)).find((why) => why !== '');
+    return obstacle === undefined ? `${LATE}. Ask again` : `${LATE}: ${obstacle}, or choose another node`;
+  }
+
+  /** Why a node is given nothing now, and what helps; '': it is fit. */
+  #whyUnfit(id: number): string {
+    const { host } = this.#context;
+    if (!this.#isThere(id)) return `node ${id} cannot be reached. Start it`;
+    if (this.#isLeaving(id)) return `node ${id} is being removed. Stop that`;
+    if (host.peers.get(id)?.damaged === true) return `node ${id} is being repaired. Wait for that`;
+    const own = host.progress.diskFull ? 'full' : 'well';
+    const health = id === host.membership.id ? own : host.group.node.healthOf(id);
+    return health === 'well' ? '' : `the disk of node ${id} ${DISK[health]}`;
+  }
+
+  #isThere(id: number): boolean {
+    return id === this.#context.host.membership.id || this.#context.network.connected(id);
+  }
+
+  #isLeaving(id: number): boolean {
+    return this.#leavers.some(({ node, isWanted }) => node === id && isWanted());
   }
 
   /** Does any shard live on that node? */
@@ -89,13 +110,9 @@ export class PlacementDesk {
   }
 
   #node(id: number): PlanNode {
-    const { host, network } = this.#context;
-    const isThere = id === host.membership.id || network.connected(id);
-    const isWhole = host.peers.get(id)?.damaged !== true;
-    const isFull = id === host.membership.id ? host.progress.diskFull : host.group.node.healthOf(id) !== 'well';
-    const isLeaving = this.#leavers.some(({ node, isWanted }) => node === id && isWanted());
-    const stays = !isLeaving && (isThere || host.awayFor(id).ms < REPLACE_AFTER_MS);
+    const { host, limits } = this.#context;
+    const stays = !this.#isLeaving(id) && (this.#isThere(id) || host.awayFor(id).ms < limits.replaceAfterMs);
     const { machine = '', zone = '' } = host.labelsOf(id);
-    return { id, machine, zone, stays, isFit: isThere && isWhole && !isFull && !isLeaving };
+    return { id, machine, zone, stays, isFit: this.#whyUnfit(id) === '' };
   }
 }

@@ -1,5 +1,5 @@
 import { EraftError } from '../base/errors.js';
-import type { Rows } from '../cluster/controller.js';
+import type { Rows } from '../cluster/rows.js';
 import { decodeError } from '../proto/control-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../proto/result-batch.js';

@@ -12,6 +12,8 @@ export type PlacementRequest =
   | { readonly what: 'split'; readonly key: string }
   /** It is to live on these nodes, and to stay there until it is released. */
   | { readonly what: 'move'; readonly shard: number; readonly nodes: readonly number[] }
+  /** This node is to lead it whenever it can, until it is released. */
+  | { readonly what: 'lead'; readonly shard: number; readonly node: number }
   | { readonly what: 'release'; readonly shard: number }
   /** Each shard is to have so many. */
   | { readonly what: 'replicas'; readonly count: number };
@@ -33,6 +35,8 @@ export interface ShardInfo {
   readonly pinned: boolean;
   /** There: it may still be on its way. */
   readonly wanted: readonly number[];
+  /** Somebody has said that this node is to lead it. */
+  readonly wantedLeader?: number | undefined;
 }
 
 /** Which shards there were, and where. Each change makes one with the next number. */
@@ -60,7 +64,9 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const { what, at, key, shard, nodes, count } = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
+  const { what, at, key, shard, node, nodes, count } = decodeJson(body, JSON_BYTES_MAX) as Readonly<
+    Record<string, unknown>
+  >;
   switch (what) {
     case 'shards':
       return at === undefined ? { what } : { what, at: whole(at, Number.MAX_SAFE_INTEGER) };
@@ -70,6 +76,8 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed('no list of nodes');
       return { what, shard: whole(shard, UINT32_MAX), nodes: nodes.map((node) => whole(node, UINT32_MAX)) };
+    case 'lead':
+      return { what, shard: whole(shard, UINT32_MAX), node: whole(node, UINT32_MAX) };
     case 'release':
       return { what, shard: whole(shard, UINT32_MAX) };
     case 'replicas':

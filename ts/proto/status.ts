@@ -87,6 +87,7 @@ export interface ShardStatus {
   /** Somebody has said where it is to live. Not told in a status. */
   readonly pinned?: boolean;
   readonly wanted?: readonly number[];
+  readonly wantedLeader?: number | null;
 }
 
 export interface ClusterStatus {

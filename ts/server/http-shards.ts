@@ -15,7 +15,7 @@ export async function listShards({ request, served, signal }: Exchange): Promise
 }
 
 export async function changeShards({ request, served, signal }: Exchange): Promise<Answer> {
-  const query = new Query(request.query, ['op', 'id', 'key', 'nodes', 'force', 'count', 'timeout']);
+  const query = new Query(request.query, ['op', 'id', 'key', 'node', 'nodes', 'force', 'count', 'timeout']);
   const options: CallOptions = { timeoutMs: timeoutOf(query), signal };
   const { cluster } = served;
   switch (query.text('op')) {
@@ -23,12 +23,18 @@ export async function changeShards({ request, served, signal }: Exchange): Promi
       return answer(await cluster.split(query.needed('key'), options));
     case 'move':
       return answer(await move(cluster, query, options));
+    case 'lead':
+      await cluster.lead(query.neededInteger('node', UINT32_MAX), {
+        ...options,
+        shard: query.neededInteger('id', UINT32_MAX),
+      });
+      return answer(await cluster.shards(options));
     case 'release':
       return answer(await cluster.release(query.neededInteger('id', UINT32_MAX), options));
     case 'replicas':
       return answer(await cluster.setReplicas(query.neededOdd('count', VOTERS_MAX), options));
     default:
-      throw badRequest('op must be split, move, release or replicas');
+      throw badRequest('op must be split, move, lead, release or replicas');
   }
 }
 

@@ -117,3 +117,32 @@ test('TestMulti: nodes that join together, and leave together', async () => {
   await store.wait(Promise.all([1, 3, 6].map((id) => store.cluster.remove(id, { timeoutMs: PATIENCE_MS }))));
   isEven(await store.settled(), [2, 4, 5, 7]);
 });
+
+test('a node that is told to lead shards does so whenever it can, until they are released', async () => {
+  await using store = await ShardedStore.open({ seed: 4111, nodes: 3, splits: '36' });
+  const ids = (await store.query()).shards.map(({ id }) => id);
+  const leaders = async (): Promise<unknown[]> => {
+    await store.pass(5_000);
+    return (await store.query()).shards.map(({ leader }) => leader).sort();
+  };
+  const node = store.sim.leader(); // so that another one has to find what was chosen
+  for (const shard of ids) await store.wait(store.cluster.lead(node, { shard }));
+  assert.deepEqual(await leaders(), [node, node, node]);
+  await assert.rejects(store.wait(store.cluster.lead(9, { shard: 2 })), /node 9 cannot lead shard 2/);
+  await store.crash(node);
+  await store.wait(store.text.put('0', 'others lead meanwhile'));
+  await store.start(node);
+  assert.deepEqual(await leaders(), [node, node, node]);
+  for (const shard of ids) await store.wait(store.cluster.release(shard));
+  assert.deepEqual(await leaders(), [1, 2, 3]);
+});
+
+test('a node that is away keeps its shards for replaceAfterMs', async () => {
+  const options = { limits: { replaceAfterMs: 8_000 } };
+  await using store = await ShardedStore.open({ seed: 4112, nodes: 4, splits: '369', options });
+  await store.crash(4);
+  await store.pass(6_000);
+  isEven(await store.query(), [1, 2, 3, 4]);
+  await store.pass(3_000);
+  isEven(await store.settled(), [1, 2, 3]);
+});

@@ -77,6 +77,13 @@ export function addShard(program: Command, io: Io, run: (action: Action) => void
       return client.cluster.move(id, to);
     };
   };
+  const lead: Reading = (_, [given = '', by = '']) => {
+    const [id, node] = [idOf('<shard>', given), idOf('<node>', by)];
+    return async ({ cluster }) => {
+      await cluster.lead(node, { shard: id });
+      return cluster.shards();
+    };
+  };
   const release: Reading = (_, [given = '']) => {
     const id = idOf('<shard>', given);
     return (client) => client.cluster.release(id);
@@ -93,5 +100,6 @@ export function addShard(program: Command, io: Io, run: (action: Action) => void
     '--force',
     'also on fewer than three',
   );
-  add('release <shard>', 'let the cluster choose again where a shard lives', release);
+  add('lead <shard> <node>', 'have one of its nodes lead a shard, whenever it can', lead, TIMEOUT_MS);
+  add('release <shard>', 'let the cluster choose again where a shard lives, and who leads it', release);
 }

@@ -208,6 +208,11 @@ export const OPTIONS: readonly Option[] = [
   replica('snapshotStreamsMax', limit, 'Snapshots that may be sent at the same time.'),
   replica('applyLagBytesMax', size, 'Changes are written to the store when they reach this size …'),
   replica('applyIdleMs', milliseconds, '… or when the oldest has waited this long.'),
+  replica(
+    'replaceAfterMs',
+    milliseconds,
+    'The shards of a node that has been away this long go to other nodes. Set it alike on all nodes.',
+  ),
 
   general(
     'server',
