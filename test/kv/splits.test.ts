@@ -75,13 +75,6 @@ test('a stale read that wants a revision is sent on when the key has gone, befor
   await until(sim, () => asked.every((one) => asker.answers.has(one)), 'answers of shards without the keys', 200);
   for (const one of asked)
     assert.equal(codeOf(asker.answers.get(one) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
-  const here = asker.send(leader, of(3, readFrame(['x'], { ...wanted, deadlineMs: 300 })));
-  await until(sim, () => asker.answers.has(here), 'the deadline');
-  assert.equal(
-    codeOf(asker.answers.get(here) ?? { kind: 'other', frame: 0 }),
-    'ERAFT_READ_TIMEOUT',
-    'it may still come',
-  );
 });
 
 test('who has never heard of the split is told so without a leader of the first group', async () => {

@@ -37,7 +37,7 @@ export interface Cluster {
   /**
    * This node is to lead from now on, until it stops or is cut off. Once there are several shards, each keeps its own leader.
    *
-   * @param o.shard - it is to lead this shard instead: whenever it has the shard and is well, until `release`
+   * @param o.shard - it is to lead this shard instead: whenever it is well, until `release`, or until the shard has to leave it
    */
   lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]>;
   /** So many nodes are to vote: an odd number. Those that have joined become voters by themselves while there are fewer. */

@@ -5,7 +5,14 @@
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
-import { decodeShardMap, encodeShardsRequest, FIRST_MAP, placeOf, type ShardMap } from '../proto/shard-map.js';
+import {
+  decodeShardMap,
+  encodeShardsRequest,
+  FIRST_MAP,
+  joinMaps,
+  placeOf,
+  type ShardMap,
+} from '../proto/shard-map.js';
 import { Backoff } from './backoff.js';
 import { aborted, Call } from './call.js';
 import type { Awaiting, ChannelUser } from './channel.js';
@@ -116,9 +123,9 @@ export class Shards implements ChannelUser, Awaiting {
   }
 
   onAnswer(body: Uint8Array): void {
-    const map = decodeShardMap(body);
+    const map = joinMaps(this.#map, decodeShardMap(body));
     this.#lastRefusal = undefined;
-    if (map.number > this.#map.number) this.#take(map);
+    if (map !== this.#map) this.#take(map);
     this.#askLater();
   }
 

@@ -1,10 +1,11 @@
+import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ShardFacts } from '../proto/group-words.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { Digest } from './digest.js';
 import { joined } from './known-facts.js';
 
-/** The shard that a store begins with. */
-const WHOLE: ShardMap = { number: 1, shards: [{ start: new Uint8Array(0), group: 1 }] };
+/** The group of the first shard, once the first group has none any more. */
+export const FIRST_SHARD = 2;
 
 /**
  * Which shards there are, and where they live, as far as one node has heard. Nodes tell each other, and compare what they know.
@@ -115,15 +116,20 @@ export class Atlas {
   hasSplit(group: number, neighbour: number): boolean {
     const facts = this.#facts.get(group);
     if (facts === undefined || neighbour === 0) return false;
-    if (facts.system) return this.map !== WHOLE;
+    if (facts.system) return true;
     if (facts.end === '') return false;
     const isShorter = neighbour === group || facts.end < (this.#facts.get(neighbour)?.start ?? '');
-    return isShorter && this.map !== WHOLE && this.shardOf(facts.end)?.group !== group;
+    return isShorter && this.shardOf(facts.end)?.group !== group;
   }
 
   #draw(): ShardMap {
     const shards = this.shards.map(({ start, group }) => ({ start: Buffer.from(start, 'latin1'), group }));
-    return shards[0]?.start.length === 0 ? { number: this.#facts.size, shards } : WHOLE;
+    if (shards[0]?.start.length !== 0) {
+      // Nobody may have told of it since the start, as its nodes are away. The others must be found all the same.
+      const group = this.#facts.size === 0 ? DEFAULT_GROUP : FIRST_SHARD;
+      shards.unshift({ start: Buffer.alloc(0), group });
+    }
+    return { number: Math.max(1, this.#facts.size), shards };
   }
 
   /** Those that have clients' keys, ascending. */

@@ -1,7 +1,7 @@
 import { EraftError } from '../base/errors.js';
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
 import type { Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
-import type { Atlas } from './atlas.js';
+import { type Atlas, FIRST_SHARD } from './atlas.js';
 import { Choices } from './choices.js';
 import { History } from './history.js';
 import { type PlanNode, planPlacement } from './plan.js';
@@ -24,8 +24,6 @@ export interface ControllerPorts {
   readonly warn: (what: string, error: unknown) => void;
 }
 
-/** The group of the first shard, once the first group has none any more. */
-const FIRST_SHARD = 2;
 const LOOK_MS = 200;
 const AGAIN_MS = 1_000;
 /** Shards that move at the same time. */
@@ -80,6 +78,11 @@ export class Controller {
     this.#choices = new Choices(ports.rows);
   }
 
+  /** Of each shard, unless it is pinned. */
+  get replicas(): number {
+    return this.#choices.replicas;
+  }
+
   /** The configuration of now, as far as this node knows. */
   get now(): Configuration {
     const { shards } = this.#o.atlas;
@@ -97,19 +100,18 @@ export class Controller {
       done(new EraftError('ERAFT_OVERLOADED', `${WISHES_MAX} changes of shards wait already`));
       return;
     }
-    if ('shard' in request) this.#overtake(request);
     this.#wishes.push({ request, isWanted, done, id: 0 });
     this.#seen = -1;
     this.#o.wake();
   }
 
   /** Who waits for something else of this shard would undo what is asked now. */
-  #overtake(by: PlacementRequest & { readonly shard: number }): void {
+  #overtake(by: Wish, shard: number): void {
     const isOvertaken = ({ request }: Wish): boolean =>
-      'shard' in request && request.shard === by.shard && undoes(by, request);
-    const overtaken = this.#wishes.filter(isOvertaken);
+      'shard' in request && request.shard === shard && undoes(by.request, request);
+    const overtaken = this.#wishes.slice(0, this.#wishes.indexOf(by)).filter(isOvertaken);
     this.#wishes = this.#wishes.filter((wish) => !overtaken.includes(wish));
-    const why = `a later request decides where shard ${by.shard} lives, or who leads it`;
+    const why = `a later request decides where shard ${shard} lives, or who leads it`;
     for (const { done } of overtaken) done(new EraftError('ERAFT_BAD_REQUEST', why));
   }
 
@@ -157,7 +159,7 @@ export class Controller {
   }
 
   async #look(now: number): Promise<void> {
-    if (this.#isSharded && this.#state !== 'ready') await this.#load();
+    if (this.#isSharded && (this.#state !== 'ready' || this.#choices.isInDoubt)) await this.#load();
     if (this.#isSharded && !this.#o.atlas.isWhole) return;
     for (const wish of [...this.#wishes]) await this.#grant(wish);
     if (!this.#isSharded || !this.#o.atlas.isWhole) return;
@@ -222,6 +224,7 @@ export class Controller {
     const { request } = wish;
     if (request.what === 'shards') return true;
     if (request.what === 'split') return await this.#split(wish, Buffer.from(request.key, 'base64').toString('latin1'));
+    if (this.#choices.isInDoubt) return false;
     if (request.what === 'replicas') {
       this.#demandShards();
       await this.#choices.setReplicas(request.count);
@@ -229,17 +232,30 @@ export class Controller {
     }
     const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
     if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `there is no shard ${request.shard}`);
+    if (request.what !== 'release') this.#demandPossible(request, shard);
+    this.#overtake(wish, request.shard);
     if (request.what === 'move') return await this.#move(shard, request.nodes);
     if (request.what === 'lead') return await this.#lead(shard, request.node);
     await this.#choices.release(request.shard);
     return true;
   }
 
-  /** A node that was removed never comes back: what was chosen for it has ended. */
+  /** A node that was removed never comes back: its pins have ended. Nor can a node lead a shard that has left it. */
   async #endChoices(): Promise<void> {
     const members = new Set(this.#o.nodes().map(({ id }) => id));
     await this.#choices.pins.end((_, nodes) => !nodes.every((id) => members.has(id)));
-    await this.#choices.leaders.end((_, node) => !members.has(node));
+    await this.#choices.leaders.end((group, node) => !this.#o.atlas.holdersOf(group).includes(node));
+  }
+
+  /** @throws EraftError when it names the wrong nodes */
+  #demandPossible(request: PlacementRequest & { readonly what: 'move' | 'lead' }, { group, nodes }: ShardFacts): void {
+    const named = request.what === 'move' ? request.nodes : [request.node];
+    const unknown = named.filter((id) => !this.#o.nodes().some((node) => node.id === id));
+    if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `there is no node ${unknown.join(', ')}`);
+    this.#demandShards();
+    if (request.what === 'move' || nodes.includes(request.node)) return;
+    const why = `it lives on node ${nodes.join(', ')}. Move it there first`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${why}`);
   }
 
   /** @throws EraftError when there is only one shard */
@@ -276,20 +292,12 @@ export class Controller {
   }
 
   async #move({ group, nodes, learners, leader }: ShardFacts, to: readonly number[]): Promise<boolean> {
-    const unknown = to.filter((id) => !this.#o.nodes().some((node) => node.id === id));
-    if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `there is no node ${unknown.join(', ')}`);
     const wanted = [...new Set(to)].sort((a, b) => a - b);
-    this.#demandShards();
     if (await this.#choices.pins.set(group, wanted)) this.#moving.delete(group);
     return learners.length === 0 && isSame(nodes, wanted) && (leader === 0 || nodes.includes(leader));
   }
 
-  async #lead({ group, nodes, leader }: ShardFacts, node: number): Promise<boolean> {
-    this.#demandShards();
-    if (!nodes.includes(node)) {
-      const why = `it lives on node ${nodes.join(', ')}. Move it there first`;
-      throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} cannot lead shard ${group}: ${why}`);
-    }
+  async #lead({ group, leader }: ShardFacts, node: number): Promise<boolean> {
     await this.#choices.leaders.set(group, node);
     return leader === node;
   }

@@ -1,6 +1,6 @@
 import type { Configuration, ShardInfo } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
-import type { Rows } from './rows.js';
+import { digits, type Rows } from './rows.js';
 
 const CONFIGURATION = 'config/';
 const SHARD = 'shard/';
@@ -99,8 +99,4 @@ export class History {
 
 function rowOf(shard: number, number: number): string {
   return `${SHARD}${String(shard).padStart(10, '0')}/${digits(number)}`;
-}
-
-function digits(number: number): string {
-  return String(Math.max(0, number)).padStart(16, '0');
 }

@@ -8,7 +8,7 @@ export class Home {
   readonly shard: PlanShard;
   /** The nodes that hold the shard now and stay. */
   readonly before: readonly Holder[];
-  /** The nodes that it is pinned to, without those that are gone or unfit. They hold it in any case. */
+  /** The nodes that it is pinned to, without those that are gone or unfit; else the one that is to lead it. They hold it in any case. */
   readonly pinned: readonly Holder[];
   /** How many nodes are to hold it. */
   readonly size: number;
@@ -19,7 +19,8 @@ export class Home {
   constructor(shard: PlanShard, all: Holders, replicas: number) {
     this.shard = shard;
     this.before = all.find(shard.nodes);
-    const named = shard.pinned === null ? NOBODY : all.find(shard.pinned);
+    const named =
+      shard.pinned === null ? this.before.filter(({ id }) => id === shard.wantedLeader) : all.find(shard.pinned);
     this.pinned = named.filter((holder) => holder.isFit || this.before.includes(holder));
     const isPinned = this.pinned.length > 0 && this.pinned.length === new Set(shard.pinned).size;
     const able = all.fit.length + this.before.filter((holder) => !holder.isFit).length;

@@ -9,3 +9,8 @@ export interface Rows {
   /** Counts up: nobody is given the same number twice. */
   next(counter: string): Promise<number>;
 }
+
+/** A number as part of a key: in the order of numbers. */
+export function digits(number: number): string {
+  return String(Math.max(0, number)).padStart(16, '0');
+}

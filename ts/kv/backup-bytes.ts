@@ -1,11 +1,11 @@
 import { EraftError } from '../base/errors.js';
 import { type BackupReply, decodeBackupReply, encodeBackupRequest, NO_PART } from '../proto/backup-frames.js';
 import { decodeError } from '../proto/control-frames.js';
-import { FRAME, frameBody, writeFrameHeader } from '../proto/frame.js';
-import { decodeScanPage, encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
+import { FRAME, frameBody } from '../proto/frame.js';
+import { decodeScanPage } from '../proto/scan-frames.js';
 import { boundsOf } from '../proto/snapshot-bounds.js';
 import type { KvContext } from './context.js';
-import type { Requester } from './requester.js';
+import { lookFrame, NEWEST } from './looks.js';
 import type { SnapshotDesk } from './snapshot-desk.js';
 
 /** Before a question that nobody could answer is asked again. */
@@ -19,12 +19,6 @@ const SILENCE_MS = 4_000;
 
 const NOTHING = new Uint8Array(0);
 const ALL_KEYS = { start: NOTHING, end: NOTHING };
-
-/** What a page has does not matter. */
-const LOOK: ScanRequest = {
-  ...{ linearizable: false, minRevision: 0, first: NOTHING, end: NOTHING, reverse: false },
-  ...{ keysOnly: true, limit: 1, pageBytes: 1, snapshot: SNAPSHOT.none },
-};
 
 export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
 
@@ -42,13 +36,10 @@ export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
 export class BackupBytes {
   readonly #context: KvContext;
   readonly #snapshots: SnapshotDesk;
-  readonly #ask: (frame: Uint8Array, from: Requester) => void;
 
-  /** @param ask - gives a frame to this node, as a client does */
-  constructor(context: KvContext, snapshots: SnapshotDesk, ask: (frame: Uint8Array, from: Requester) => void) {
+  constructor(context: KvContext, snapshots: SnapshotDesk) {
     this.#context = context;
     this.#snapshots = snapshots;
-    this.#ask = ask;
   }
 
   /**
@@ -74,9 +65,9 @@ export class BackupBytes {
 
   /** Those of one shard, out of the state here. */
   async *own(group: number): Bytes {
-    const { start, end } = this.#context.machine.place(group) ?? ALL_KEYS;
-    const revision = await this.#look({ ...LOOK, linearizable: true, first: start, end }, group);
-    await this.#look({ ...LOOK, minRevision: revision, first: start, end }, group);
+    const place = this.#context.machine.place(group) ?? ALL_KEYS;
+    const minRevision = await this.#look(lookFrame(group, place, NEWEST, LOOK_MS));
+    await this.#look(lookFrame(group, place, { linearizable: false, minRevision }, LOOK_MS));
     yield* this.#snapshots.backup(group);
   }
 
@@ -122,7 +113,7 @@ export class BackupBytes {
       }
     } finally {
       const end = encodeBackupRequest({ backup, replica, part: NO_PART }, group);
-      if (!isWhole && replica !== 0) this.#ask(end, { alive: true, reply: () => undefined });
+      if (!isWhole && replica !== 0) this.#context.ask(end, { alive: true, reply: () => undefined });
     }
   }
 
@@ -150,9 +141,7 @@ export class BackupBytes {
   }
 
   /** @returns the revision that the answer contains */
-  #look(scan: ScanRequest, group: number): Promise<number> {
-    const frame = encodeScanRequest(scan);
-    writeFrameHeader(frame, 0, FRAME.scan, group, 0, LOOK_MS);
+  #look(frame: Uint8Array): Promise<number> {
     return this.#answer(frame, FRAME.page, (body) => decodeScanPage(body).revision);
   }
 
@@ -162,7 +151,7 @@ export class BackupBytes {
         if (answer[0] === kind) resolve(decode(frameBody(answer)));
         else if (answer[0] === FRAME.error) reject(decodeError(frameBody(answer)));
       };
-      this.#ask(frame, { alive: true, reply });
+      this.#context.ask(frame, { alive: true, reply });
     });
   }
 }

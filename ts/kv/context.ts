@@ -7,6 +7,7 @@ import type { LogStore, StateMachine } from '../storage/index.js';
 import type { Network } from '../transport/network.js';
 import type { Counters } from './metrics.js';
 import type { Pending } from './pending.js';
+import type { Requester } from './requester.js';
 
 /** What the parts of the service share. */
 export interface KvContext {
@@ -19,6 +20,8 @@ export interface KvContext {
   readonly logger: Logger;
   readonly limits: ReplicaLimits;
   readonly counters: Counters;
+  /** Gives a frame to this node, as a client does. */
+  ask(frame: Uint8Array, from: Requester): void;
   /** Answers with an error, and counts it. */
   reject(pending: Pending, error: EraftError): void;
   /** Answers that this is the wrong place: not applied, and where the right one is. */

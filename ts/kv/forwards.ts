@@ -1,14 +1,9 @@
 import { EraftError } from '../base/errors.js';
-import { MiB } from '../base/limits.js';
-import type { Room } from '../base/room.js';
-import type { Host } from '../host/host.js';
 import { decodeForward, encodeForward, firstNumber, PEER_FRAME } from '../proto/peer-frames.js';
 import { copyOf } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Network } from '../transport/network.js';
 import type { KvContext } from './context.js';
 import type { Pending } from './pending.js';
-import type { Requester } from './requester.js';
 
 interface Forwarded {
   readonly pending: Pending;
@@ -96,38 +91,5 @@ export class Forwards {
   #sweep(): void {
     for (const [request, { pending }] of this.#pending) if (pending.abandoned()) this.#pending.delete(request);
     this.#sweepAt = Math.max(1024, 2 * this.#pending.size);
-  }
-}
-
-/** Answers that wait for a peer to take them: Raft's messages wait behind them. */
-const UNSENT_BYTES_MAX = 4 * MiB;
-
-/** Whoever asked another replica, which passed the request on to this one. */
-export class PeerRequester implements Requester {
-  readonly #network: Network;
-  readonly #host: Host<Pending>;
-  readonly node: number;
-  readonly #request: number;
-
-  constructor(network: Network, host: Host<Pending>, to: ReplicaId, request: number) {
-    this.#network = network;
-    this.#host = host;
-    this.node = to;
-    this.#request = request;
-  }
-
-  get alive(): boolean {
-    return this.#network.connected(this.node);
-  }
-
-  get room(): Room {
-    return this.#network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
-  }
-
-  reply(frame: Uint8Array): void {
-    const copy = copyOf(frame, 0, frame.length);
-    const head = encodeForward(PEER_FRAME.forwarded, { request: this.#request, deadlineMs: 0 }, copy);
-    this.#network.send(this.node, head, [copy]);
-    this.#host.sent();
   }
 }

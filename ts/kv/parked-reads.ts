@@ -1,7 +1,7 @@
 import type { Room } from '../base/room.js';
 import type { Pending } from './pending.js';
 import type { Round, Scan } from './read-round.js';
-import type { Requester } from './requester.js';
+import type { Reader } from './requester.js';
 
 /** A read or scan of somebody who has too much to read already. `tag` 0: a scan. */
 export interface Parked {
@@ -27,26 +27,26 @@ export function hasRoom({ room = 'any' }: { readonly room?: Room }, large: boole
 
 /** Reads that wait until those who ask have read earlier answers. */
 export class ParkedReads {
-  readonly #lots = new Map<Requester, Lot>();
+  readonly #lots = new Map<Reader, Lot>();
 
   get isEmpty(): boolean {
     return this.#lots.size === 0;
   }
 
   put(parked: Parked): void {
-    const { from } = parked.pending;
-    const lot = this.#lots.get(from) ?? { small: [], large: [] };
-    this.#lots.set(from, lot);
+    const { reader } = parked.pending;
+    const lot = this.#lots.get(reader) ?? { small: [], large: [] };
+    this.#lots.set(reader, lot);
     (parked.large ? lot.large : lot.small).push(parked);
   }
 
   /** Takes one of each kind from each requester that is ready for it, and what nobody waits for any more. */
   take(): Parked[] {
     const taken: Parked[] = [];
-    for (const [from, { small, large }] of this.#lots) {
-      if (!from.alive || hasRoom(from, false)) taken.push(...small.splice(0, 1));
-      if (!from.alive || hasRoom(from, true)) taken.push(...large.splice(0, 1));
-      if (small.length + large.length === 0) this.#lots.delete(from);
+    for (const [reader, { small, large }] of this.#lots) {
+      if (!reader.alive || hasRoom(reader, false)) taken.push(...small.splice(0, 1));
+      if (!reader.alive || hasRoom(reader, true)) taken.push(...large.splice(0, 1));
+      if (small.length + large.length === 0) this.#lots.delete(reader);
     }
     return taken;
   }
@@ -58,10 +58,10 @@ export class ParkedReads {
       forget(parked);
       return false;
     };
-    for (const [from, lot] of this.#lots) {
+    for (const [reader, lot] of this.#lots) {
       lot.small = lot.small.filter(isLeft);
       lot.large = lot.large.filter(isLeft);
-      if (lot.small.length + lot.large.length === 0) this.#lots.delete(from);
+      if (lot.small.length + lot.large.length === 0) this.#lots.delete(reader);
     }
   }
 }

@@ -1,7 +1,7 @@
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { encodeError } from '../proto/control-frames.js';
 import { FRAME } from '../proto/frame.js';
-import type { Requester } from './requester.js';
+import type { Reader, Requester } from './requester.js';
 
 /** Frames and bytes that are held for somebody, against their limits. */
 export class Gauge {
@@ -58,6 +58,10 @@ export class Pending {
     if (!this.#answered && this.from.alive) return false;
     this.discharge();
     return true;
+  }
+
+  get reader(): Reader {
+    return this.from.reader ?? this.from;
   }
 
   get isWrite(): boolean {

@@ -4,7 +4,6 @@ import type { PlanNode } from '../cluster/plan.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../proto/placement.js';
 import type { KvContext } from './context.js';
 import type { Pending } from './pending.js';
-import type { Requester } from './requester.js';
 import { SystemRows } from './system-rows.js';
 
 const LATE = 'it was not done in time, and may still be done';
@@ -26,9 +25,8 @@ export class PlacementDesk {
   readonly #controller: Controller;
   #leavers: readonly Leaver[] = [];
 
-  /** @param ask - gives a frame to this node, as a client does */
-  constructor(context: KvContext, ask: (frame: Uint8Array, from: Requester) => void) {
-    const { host, logger, machine } = context;
+  constructor(context: KvContext) {
+    const { host, logger, machine, ask } = context;
     this.#context = context;
     this.#controller = new Controller({
       atlas: host.atlas,
@@ -36,7 +34,7 @@ export class PlacementDesk {
       first: host.group.id,
       isSharded: () => machine.place(host.group.id)?.system === true,
       leads: () => host.group.isCurrent,
-      nodes: () => host.membership.ids.map((id) => this.#node(id)),
+      nodes: () => this.#nodes(),
       order: (word) => host.order(word),
       wake: () => host.wake(),
       warn: (what, error) => logger.warn(what, { error }),
@@ -109,10 +107,16 @@ export class PlacementDesk {
     this.#controller.failAll(error);
   }
 
-  #node(id: number): PlanNode {
+  #nodes(): PlanNode[] {
     const { host, limits } = this.#context;
-    const stays = !this.#isLeaving(id) && (this.#isThere(id) || host.awayFor(id).ms < limits.replaceAfterMs);
-    const { machine = '', zone = '' } = host.labelsOf(id);
-    return { id, machine, zone, stays, isFit: this.#whyUnfit(id) === '' };
+    const { ids } = host.membership;
+    const fit = new Set(ids.filter((id) => this.#whyUnfit(id) === ''));
+    // A replica that may come back is better than none.
+    const canReplace = fit.size >= this.#controller.replicas;
+    return ids.map((id) => {
+      const isReplaced = canReplace && !this.#isThere(id) && host.awayFor(id).ms >= limits.replaceAfterMs;
+      const { machine = '', zone = '' } = host.labelsOf(id);
+      return { id, machine, zone, stays: !isReplaced && !this.#isLeaving(id), isFit: fit.has(id) };
+    });
   }
 }

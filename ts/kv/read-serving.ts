@@ -5,7 +5,7 @@ import type { KvContext } from './context.js';
 import { hasRoom, type Parked, ParkedReads } from './parked-reads.js';
 import type { Gauge, Pending } from './pending.js';
 import { READ_PREFIX_BYTES, Round, readBytes, type Scan } from './read-round.js';
-import type { Requester } from './requester.js';
+import type { Reader } from './requester.js';
 
 const OUT_BYTES = 256 * 1024;
 const OUT_KEPT_BYTES_MAX = 8 * 1024 * 1024;
@@ -43,12 +43,12 @@ export class ReadServing {
   readonly #parked = new ParkedReads();
   readonly #aside: Gauge;
   /** In turn, one of each requester: nobody waits behind all those of another. */
-  readonly #scans = new Map<Requester, Allowed[]>();
+  readonly #scans = new Map<Reader, Allowed[]>();
   #scanning = 0; // with the read threads
   readonly #later = new Set<Pending>(); // with the read threads, scans included
   /** Of these, reads for whose answers there is room only if they are small. What was asked is kept, for the other case. */
   readonly #doubtful = new Map<Pending, Uint8Array>();
-  readonly #greedy = new WeakSet<Requester>(); // whose last answer was no small one
+  readonly #greedy = new WeakSet<Reader>(); // whose last answer was no small one
   #small = false; // there is room for no others in the run that is read next
   #due: Round[] = [];
   #unparked: Round[] = [];
@@ -100,7 +100,7 @@ export class ReadServing {
       const body = this.#doubtful.size === 0 ? undefined : this.#doubtful.get(pending);
       if (body !== undefined) this.#doubtful.delete(pending);
       const large = end - start > SMALL_ANSWER_BYTES;
-      const fits = status !== 0 || hasRoom(pending.from, large);
+      const fits = status !== 0 || hasRoom(pending.reader, large);
       if (body === undefined || fits) this.answer(pending, round, FRAME.values, status, bytes, start, end);
       else {
         this.#later.delete(pending);
@@ -175,9 +175,9 @@ export class ReadServing {
       if (end > round.at) this.#read(round, end);
     }
     for (const scan of round.scans) {
-      const { from } = scan.pending;
-      const others = this.#scans.get(from);
-      if (others === undefined) this.#scans.set(from, [{ round, scan }]);
+      const { reader } = scan.pending;
+      const others = this.#scans.get(reader);
+      if (others === undefined) this.#scans.set(reader, [{ round, scan }]);
       else others.push({ round, scan });
     }
     return true;
@@ -185,11 +185,11 @@ export class ReadServing {
 
   #serveScans(): void {
     const refusal = stateRefusal(this.#context.host);
-    for (const [from, scans] of this.#scans) {
+    for (const [reader, scans] of this.#scans) {
       if (this.#scanning >= SCANS_MAX || this.#later.size >= LATER_MAX) return; // their answers bring us here again
       const next = scans.shift();
-      this.#scans.delete(from);
-      if (scans.length > 0) this.#scans.set(from, scans); // behind the others, where this loop comes by again
+      this.#scans.delete(reader);
+      if (scans.length > 0) this.#scans.set(reader, scans); // behind the others, where this loop comes by again
       if (next === undefined) continue;
       const { round, scan } = next;
       if (refusal !== null) this.#context.reject(scan.pending, refusal);
@@ -206,9 +206,9 @@ export class ReadServing {
     let end = round.at;
     for (let i = round.next; i < reads.length && i - round.next < most; i += 1) {
       const pending = reads[i] as Pending;
-      const { room = 'any' } = pending.from;
+      const { room = 'any' } = pending.reader;
       const length = view.getUint32(end, true);
-      const greedy = this.#greedy.has(pending.from);
+      const greedy = this.#greedy.has(pending.reader);
       const waits = pending.abandoned() || room === 'none' || (greedy && !unparked);
       const small = room === 'small';
       if (end > round.at && (waits || small !== this.#small)) return end;
@@ -261,8 +261,8 @@ export class ReadServing {
       const body = round.at + READ_PREFIX_BYTES;
       round.next += 1;
       round.at += readBytes(asks);
-      if (length >= SMALL_ANSWER_BYTES) this.#greedy.add(pending.from);
-      else this.#greedy.delete(pending.from);
+      if (length >= SMALL_ANSWER_BYTES) this.#greedy.add(pending.reader);
+      else this.#greedy.delete(pending.reader);
       if (length === 0) {
         this.#later.add(pending);
         if (this.#small) this.#doubtful.set(pending, bytes.slice(body, body + asks));
@@ -275,7 +275,7 @@ export class ReadServing {
   #scan(scan: Scan, round: Round): void {
     const { pending, body, onViewLost } = scan;
     if (pending.abandoned()) return;
-    if (!hasRoom(pending.from, true)) {
+    if (!hasRoom(pending.reader, true)) {
       this.#park({ round, pending, body, tag: 0, scan, large: true });
       return;
     }
@@ -294,8 +294,8 @@ export class ReadServing {
 
   #park(parked: Parked): void {
     const { pending, tag } = parked;
-    const { from } = pending;
-    if (!hasRoom(from, parked.large) && !pending.moveTo(this.#aside)) {
+    const { reader } = pending;
+    if (!hasRoom(reader, parked.large) && !pending.moveTo(this.#aside)) {
       this.#context.host.tags.release(tag);
       const why = 'too many reads wait for clients that do not read their answers. Call again later';
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', why));

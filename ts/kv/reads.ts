@@ -1,25 +1,15 @@
-import { equalBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import type { Group } from '../host/group.js';
 import { copyOf } from '../proto/table.js';
-import type { GroupPlace } from '../storage/index.js';
 import type { KvContext } from './context.js';
-import { type KeysAsked, keysOfRead, keysOfScan } from './keys-asked.js';
+import { keysOfRead, keysOfScan } from './keys-asked.js';
 import type { Gauge, Pending } from './pending.js';
 import { Round } from './read-round.js';
 import { type ReadServing, stateRefusal } from './read-serving.js';
+import { RevisionWaits } from './revision-waits.js';
 
 /** Questions to the core at once: each holds a slab. When a majority is slow, or away, reads gather behind them. */
 const ROUNDS_MAX = 64;
-
-/** A stale read or scan that wants more than has been applied here. */
-interface Waiting {
-  readonly pending: Pending;
-  readonly minRevision: number;
-  /** Revisions are those of a shard: one that has lost the keys by a split may never come to it. */
-  readonly keys: KeysAsked;
-  readonly go: () => void;
-}
 
 // SAFETY: a linearizable read.
 // Claim:   it sees every write that was answered before it was asked.
@@ -48,21 +38,20 @@ export class Reads {
   #gathering: Round | null = null; // linearizable, of this turn
   #stale: Round | null = null; // of this turn
   #confirmed: Round[] = []; // wait for apply, in the order of their index
-  #waiting: Waiting[] = []; // stale, for a revision
-  #awaited = Number.POSITIVE_INFINITY; // the least of these
-  #place: GroupPlace | null = null; // at the last look at those that wait
+  readonly #waits: RevisionWaits;
   #nextContext = 1;
 
   constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared) {
     this.#context = context;
     this.#group = group;
     this.#shared = shared;
+    this.#waits = new RevisionWaits(context, group, shared.aside);
   }
 
   /** Is there nothing to ask, to wait for, or to give to the storage? */
   get isIdle(): boolean {
     const isOpen = this.#gathering !== null || this.#stale !== null;
-    return !isOpen && this.#asked.size + this.#confirmed.length + this.#waiting.length === 0;
+    return !isOpen && this.#asked.size + this.#confirmed.length === 0 && this.#waits.isEmpty;
   }
 
   /** A ReadBatch, valid only during the call. `minRevision`: 0 for linearizable ones, which see all there is. */
@@ -74,7 +63,7 @@ export class Reads {
     else {
       const copy = copyOf(body, 0, body.length);
       const go = (): void => this.#put(this.#staleOfTurn(), copy, pending);
-      this.#wait({ pending, minRevision, keys: keysOfRead(copy), go });
+      this.#waits.add({ pending, minRevision, keys: keysOfRead(copy), go });
     }
     this.#expect();
   }
@@ -94,7 +83,7 @@ export class Reads {
     else if (this.#has(minRevision)) this.#staleOfTurn().scans.push(scan);
     else {
       const go = (): void => void this.#staleOfTurn().scans.push(scan);
-      this.#wait({ pending, minRevision, keys: keysOfScan(scan.body), go });
+      this.#waits.add({ pending, minRevision, keys: keysOfScan(scan.body), go });
     }
     this.#expect();
   }
@@ -131,9 +120,9 @@ export class Reads {
     if (this.#gathering !== null) this.#group.wake();
   }
 
-  /** Once per tick: forgets those that nobody waits for any more, and sends those away whose keys have gone. */
+  /** Once per tick. */
   sweep(): void {
-    if (this.#waiting.length > 0) this.#look(this.#revision);
+    this.#waits.sweep();
   }
 
   /** Has what may be read served, and applied what is waited for. Returns whether an apply was asked for. */
@@ -146,7 +135,7 @@ export class Reads {
       if (round !== undefined) this.#shared.serving.add(round);
     }
     // Who waits for a revision that is in no log does not keep this replica from applying in bulk.
-    if (this.#confirmed.length === 0 && this.#awaited > group.lastRevision) return false;
+    if (this.#confirmed.length === 0 && this.#waits.least > group.lastRevision) return false;
     if (applier.isIdle) return false;
     group.demandApply();
     return true;
@@ -156,61 +145,15 @@ export class Reads {
     const rounds = [...this.#asked.values(), ...this.#confirmed, this.#gathering, this.#stale];
     const fail = (pending: Pending): void => pending.fail(error(false));
     for (const round of rounds) if (round !== null) this.#shared.serving.fail(round, fail);
-    for (const { pending } of this.#waiting) pending.fail(error(false));
+    this.#waits.failAll(() => error(false));
     this.#asked.clear();
     this.#gathering = null;
     this.#stale = null;
     this.#confirmed = [];
-    this.#waiting = [];
-    this.#awaited = Number.POSITIVE_INFINITY;
   }
 
   #has(revision: number): boolean {
-    return revision <= this.#revision;
-  }
-
-  /** The last one that can be read here; -1: there is no state yet, and nothing can be said of any key. */
-  get #revision(): number {
-    const { id, applier } = this.#group;
-    return applier.applied === 0 ? -1 : this.#context.machine.revision(id);
-  }
-
-  #wait(waiting: Waiting): void {
-    const { pending, minRevision, keys, go } = waiting;
-    const place = this.#context.machine.place(this.#group.id);
-    if (place !== null && !keys(place)) {
-      go(); // the keys have gone to another shard: whoever asks is told so at once, as by any read
-      return;
-    }
-    if (!pending.moveTo(this.#shared.aside)) {
-      const why = 'too many reads wait for what this replica has not applied yet. Call again later';
-      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', why));
-      return;
-    }
-    const lacks = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
-    pending.waitsFor = `replica ${this.#context.host.membership.id} has ${lacks} yet`;
-    this.#waiting.push(waiting);
-    this.#awaited = Math.min(this.#awaited, minRevision);
-  }
-
-  /** Lets those go on that wait for `revision` or less, and forgets those that are over. */
-  #look(revision: number): void {
-    this.#awaited = Number.POSITIVE_INFINITY;
-    const place = this.#context.machine.place(this.#group.id);
-    // Very many may wait: their keys are compared only after a split.
-    const isAsBefore =
-      place === null || (place.system === this.#place?.system && equalBytes(place.end, this.#place.end));
-    this.#place = place;
-    this.#waiting = this.#waiting.filter(({ pending, minRevision, keys, go }) => {
-      if (pending.abandoned()) return false;
-      if (minRevision > revision && (isAsBefore || keys(place))) {
-        this.#awaited = Math.min(this.#awaited, minRevision);
-        return true;
-      }
-      pending.waitsFor = null;
-      go();
-      return false;
-    });
+    return revision <= this.#waits.revision;
   }
 
   #admit(pending: Pending, bytes: number): boolean {
@@ -237,10 +180,7 @@ export class Reads {
   }
 
   #serveStale(): void {
-    if (this.#waiting.length > 0) {
-      const revision = this.#revision;
-      if (this.#awaited <= revision) this.#look(revision);
-    }
+    this.#waits.release();
     const round = this.#stale;
     this.#stale = null;
     if (round !== null) this.#shared.serving.add(round);

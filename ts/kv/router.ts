@@ -18,10 +18,11 @@ import type { Backups } from './backups.js';
 import type { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
 import type { Elsewhere } from './elsewhere.js';
-import { type Forwards, PeerRequester } from './forwards.js';
+import type { Forwards } from './forwards.js';
 import type { Greetings } from './greeting.js';
 import type { MemberDesk } from './member-desk.js';
 import { refuseMisdirected } from './misdirected.js';
+import { PeerRequester } from './peer-requesters.js';
 import { type Deadlines, Pending } from './pending.js';
 import type { PlacementDesk } from './placement-desk.js';
 import type { Requester } from './requester.js';
@@ -325,7 +326,7 @@ export class Router {
 
 /** Was it passed on by a node that has no replica of the group, and cannot know who leads it? */
 function isOfStranger({ conf }: Group<Pending>, { from }: Pending): boolean {
-  return from instanceof PeerRequester && replicaAt(conf, from.node) === 0;
+  return from instanceof PeerRequester && replicaAt(conf, from.reader.node) === 0;
 }
 
 const NOTHING = new Uint8Array(0);

@@ -29,11 +29,12 @@ import { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
 import { Elsewhere } from './elsewhere.js';
 import { Farewell } from './farewell.js';
-import { Forwards, PeerRequester } from './forwards.js';
+import { Forwards } from './forwards.js';
 import { type GreetingOptions, Greetings } from './greeting.js';
 import { type LeaderHint, type LeaderHints, type LeaderListener, notLeader } from './leader-hints.js';
 import { MemberDesk } from './member-desk.js';
 import { whyNoLeader } from './no-leader.js';
+import { PeerRequesters } from './peer-requesters.js';
 import { Deadlines, Gauge, type Pending } from './pending.js';
 import { PlacementDesk } from './placement-desk.js';
 import { ReadServing, stateRefusal } from './read-serving.js';
@@ -48,7 +49,7 @@ import { StatusBoard } from './status-board.js';
 
 export type { LeaderHint } from './leader-hints.js';
 
-export interface KvServiceOptions extends Omit<KvContext, 'reject' | 'notLeader'>, GreetingOptions {
+export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'notLeader'>, GreetingOptions {
   readonly clientAddress: string;
   /** Of the data folder. */
   readonly founders: string;
@@ -79,6 +80,7 @@ export class KvService implements HostService<Pending> {
   /** Those for whose leader somebody waits. */
   readonly #leaderless = new Set<Shard>();
   readonly #forwards: Forwards;
+  readonly #peers: PeerRequesters;
   readonly #deadlines: Deadlines;
   readonly #board: StatusBoard;
   readonly #greetings: Greetings;
@@ -94,6 +96,7 @@ export class KvService implements HostService<Pending> {
     this.#host = options.host;
     this.#context = {
       ...options,
+      ask: (frame, from) => this.#router.take(frame, from),
       reject: (pending, error) => this.#reject(pending, error),
       notLeader: (pending) => this.#reject(pending, this.#notLeader(pending.group)),
     };
@@ -111,9 +114,10 @@ export class KvService implements HostService<Pending> {
     this.#first = new Shard(this.#context, this.#shared, options.host.group);
     this.#shards.set(options.host.group.id, this.#first);
     this.#forwards = new Forwards(this.#context);
+    this.#peers = new PeerRequesters(this.#context, () => this.resume());
     this.#deadlines = new Deadlines(options.clock.now());
     this.#board = new StatusBoard(options, (frame, from, to) => this.#router.askPeer(frame, from, to));
-    this.#bytes = new BackupBytes(this.#context, this.snapshots, (frame, from) => this.#router.take(frame, from));
+    this.#bytes = new BackupBytes(this.#context, this.snapshots);
     this.#backups = new Backups(this.#context, this.#bytes);
     this.#compactions = new Compactions(this.#context, this.snapshots, (frame, from, to, deadlineMs) =>
       this.#router.askPeer(frame, from, to, deadlineMs),
@@ -123,7 +127,7 @@ export class KvService implements HostService<Pending> {
       else this.#router.takeDirectly(from);
     };
     this.#greetings = new Greetings(options, this.#context, welcomed, () => this.whyNoLeader);
-    this.#placement = new PlacementDesk(this.#context, (frame, from) => this.#router.take(frame, from));
+    this.#placement = new PlacementDesk(this.#context);
     this.#router = new Router({
       host: options.host,
       context: this.#context,
@@ -296,8 +300,7 @@ export class KvService implements HostService<Pending> {
     }
     const { request, deadlineMs } = decodeForward(head);
     this.#options.counters.forwardedIn++;
-    const { network } = this.#options;
-    this.#router.takeForwarded(frame, new PeerRequester(network, this.#host, from, request), deadlineMs);
+    this.#router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
   }
 
   /** It may ask to belong to the cluster, and nothing else. */

@@ -1,6 +1,7 @@
 // The map of shards: which group has which keys. Compact, since a store may have 100,000 shards: of each start, only what differs from the
 // start before it.
 import { Builder } from 'flatbuffers';
+import { compareBytes } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
@@ -28,6 +29,22 @@ export function placeOf({ shards }: ShardMap, key: Uint8Array): number {
     else low = middle;
   }
   return low;
+}
+
+/**
+ * All shards of both. A group never begins elsewhere, so each map is right about those that it names; but after a start, a node
+ * names only those that it has heard of. Of two with one start, the later group has taken all keys of the other.
+ *
+ * @returns `known` itself when `told` has no news
+ */
+export function joinMaps(known: ShardMap, told: ShardMap): ShardMap {
+  const groups = new Set(known.shards.map(({ group }) => group));
+  const news = told.shards.filter(({ group }) => !groups.has(group));
+  const sorted = [...known.shards, ...news].sort((a, b) => compareBytes(a.start, b.start) || b.group - a.group);
+  const shards = sorted.filter(({ start }, i) => i === 0 || isAbove(start, sorted[i - 1]?.start ?? NO_BYTES, 0));
+  return shards.every(({ group }) => groups.has(group))
+    ? known
+    : { number: Math.max(known.number, told.number), shards };
 }
 
 const HEADER_BYTES = 8;

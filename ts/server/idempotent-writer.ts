@@ -130,7 +130,7 @@ export class IdempotentWriter implements Requester {
     const frame = encodeShardsRequest(0, 0);
     const [kind, answerKind, group] = [FRAME.shards, FRAME.shardMap, DEFAULT_GROUP];
     const map = await this.#ask({ frame, kind, answerKind, group, timeoutMs, decode: decodeShardMap });
-    if (map.number > this.#map.number) this.#map = map;
+    this.#map = map;
   }
 
   /**

@@ -128,7 +128,6 @@ test('a node that is told to lead shards does so whenever it can, until they are
   const node = store.sim.leader(); // so that another one has to find what was chosen
   for (const shard of ids) await store.wait(store.cluster.lead(node, { shard }));
   assert.deepEqual(await leaders(), [node, node, node]);
-  await assert.rejects(store.wait(store.cluster.lead(9, { shard: 2 })), /node 9 cannot lead shard 2/);
   await store.crash(node);
   await store.wait(store.text.put('0', 'others lead meanwhile'));
   await store.start(node);
@@ -137,7 +136,7 @@ test('a node that is told to lead shards does so whenever it can, until they are
   assert.deepEqual(await leaders(), [1, 2, 3]);
 });
 
-test('a node that is away keeps its shards for replaceAfterMs', async () => {
+test('a node that is away keeps its shards for replaceAfterMs, and as long as nobody can take them', async () => {
   const options = { limits: { replaceAfterMs: 8_000 } };
   await using store = await ShardedStore.open({ seed: 4112, nodes: 4, splits: '369', options });
   await store.crash(4);
@@ -145,4 +144,24 @@ test('a node that is away keeps its shards for replaceAfterMs', async () => {
   isEven(await store.query(), [1, 2, 3, 4]);
   await store.pass(3_000);
   isEven(await store.settled(), [1, 2, 3]);
+  await store.leave(4);
+  await store.crash(3);
+  await store.pass(12_000);
+  isEven(await store.query(), [1, 2, 3]);
+});
+
+test('a chosen leader keeps its shards when others join, and a request that is refused ends no other', async () => {
+  await using store = await ShardedStore.open({ seed: 4113, nodes: 3, splits: '36' });
+  const chosen = (await store.query()).shards.map(({ id: shard }) => [
+    store.cluster.lead(3, { shard }),
+    assert.rejects(store.cluster.lead(9, { shard }), /there is no node 9/),
+  ]);
+  await store.wait(Promise.all(chosen.flat()));
+  await store.join();
+  await store.join();
+  const { shards } = await store.settled();
+  assert.deepEqual(
+    shards.map(({ leader }) => leader),
+    [3, 3, 3],
+  );
 });

@@ -47,3 +47,18 @@ for (const lost of [
     }
   });
 }
+
+test('after a power failure, the shards whose nodes are back serve old and new clients, though nobody tells of the others', async () => {
+  await using store = await ShardedStore.open({ seed: 4602, nodes: 6, splits: '16789' });
+  const old = await store.connect({ timeoutMs: 10_000 });
+  await store.wait(old.put('2', '1'));
+  const { shards } = await store.wait(store.cluster.split('3'));
+  for (const [i, { id }] of shards.entries())
+    await store.wait(store.cluster.move(id, i >= 1 && i <= 3 ? [4, 5, 6] : [1, 2, 3]));
+  await store.crash(...store.sim.ids);
+  await store.start(4, 5, 6);
+  for (const [i, client] of [old, await store.connect({ timeoutMs: 10_000 })].entries()) {
+    assert.equal((await store.wait(client.increment('2'))).value, 2 + i);
+    assert.equal((await store.wait(client.increment('4'))).value, 1 + i);
+  }
+});

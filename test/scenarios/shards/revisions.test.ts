@@ -1,0 +1,19 @@
+// Each shard counts its own revisions, and callers need not know that.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { readFrame } from '../../kv/frames.js';
+import { of } from '../../kv/shards.js';
+import { Asker } from '../../kv/simulation.js';
+import { ShardedStore } from './store.js';
+
+test('a stale read with a revision of a busier shard is answered by every replica, with the latest write', async () => {
+  await using store = await ShardedStore.open({ seed: 4701, nodes: 3, splits: '5' });
+  const quiet = (await store.query()).shards[1]?.id ?? 0;
+  let minRevision = 0;
+  for (let i = 0; i < 20; i++) minRevision = (await store.wait(store.text.put('1', 'busy'))).revision;
+  for (const node of store.sim.ids) {
+    await store.wait(store.text.put('7', `for ${node}`));
+    const answer = new Asker(store.sim).ask(node, of(quiet, readFrame(['7'], { stale: true, minRevision })));
+    assert.deepEqual(answer.kind === 'values' ? answer.values : answer, [`for ${node}`]);
+  }
+});
