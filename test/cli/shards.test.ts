@@ -84,7 +84,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.equal((await overHttp('nodes=4&force=true&timeout=60000'))[0], 200);
     const alone = await run('shard', 'move', id, '4', '--force');
     assert.match(alone.stderr, new RegExp(`shard ${id} cannot be used while node 4 is away`));
-    assert.match((await run('shard', 'lead', id, '4')).stdout, /stays there, 4 is to lead/);
+    assert.match((await run('shard', 'lead', id, '4')).stdout, /stays there; 4 is to lead/);
     const released = await json<Told>('shard', 'release', id);
     assert.equal(released.shards.find((each) => each.id === shard.id)?.pinned, false);
     const before = await json<Told>('shard', 'list', '--at', String(split.number));

@@ -29,7 +29,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
     nodes: () => nodes,
     order: (word) => orders.push(word),
     wake: () => undefined,
-    warn: (what, error) => assert.fail(`${what}: ${error}`),
+    logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });
   let now = 0;
   /** The groups that were told to move meanwhile. */

@@ -71,6 +71,10 @@ export class FakeReplica implements ServedReplica, ServedService {
     // Frames wait until the test answers them.
   }
 
+  get isLed(): boolean {
+    return this.leader.id !== 0;
+  }
+
   setLeader(leader: ServedLeader): void {
     this.leader = leader;
     for (const listener of this.#listeners) listener(leader, this.endpoints);

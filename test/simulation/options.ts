@@ -69,6 +69,8 @@ export interface RunOptions {
   readonly uncommittedBytesMax: number;
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
+  /** Not drawn: set it to have the shards of nodes that are away go to others within a run. */
+  readonly replaceAfterMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
@@ -184,6 +186,7 @@ function drawLimits(c: Chance) {
     uncommittedBytesMax: or([1, 2 * KiB, 16 * KiB], 64 * MiB),
     applyLagBytesMax: or([1, 2 * KiB], 4 * MiB),
     applyIdleMs: or([1, 500], 50),
+    replaceAfterMs: 600_000,
     proposalFramesMax: or([1, 4], 65_536),
     readFramesMax: or([1, 4], 65_536),
     waitingFramesMax: or([1, 4], 16_384),

@@ -34,6 +34,7 @@ export function replicaOptions(o: RunOptions): Partial<ReplicaOptions> {
       uncommittedBytesMax: o.uncommittedBytesMax,
       applyLagBytesMax: o.applyLagBytesMax,
       applyIdleMs: o.applyIdleMs,
+      replaceAfterMs: o.replaceAfterMs,
       proposalFramesMax: o.proposalFramesMax,
       readFramesMax: o.readFramesMax,
       waitingFramesMax: o.waitingFramesMax,

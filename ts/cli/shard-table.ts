@@ -1,5 +1,6 @@
 // Shards as people read them: in `eraft status` and `eraft shard`.
 import type { JsonBytes } from '../base/bytes.js';
+import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ShardStatus } from '../proto/status.js';
 import { amount, tableOf } from './io.js';
 
@@ -36,11 +37,11 @@ export function shardTable(shards: readonly ShardStatus[], isNow = true, away: r
     const moments = isNow ? [leads, bytes === 0 ? '-' : amount(bytes)] : [];
     const remarks = [
       missing.length === 0 ? '' : `${missing.join(' and ')} away${isUnusable(shard, away) ? ': CANNOT BE USED' : ''}`,
-      learners.length > 0 ? `going to ${learners.join(', ')}` : '',
+      learners.length > 0 ? `${id === DEFAULT_GROUP ? 'copied' : 'going'} to ${learners.join(', ')}` : '',
       pinned !== true ? '' : isSame(nodes, wanted) ? 'stays there' : `wanted on ${wanted.join(', ')}`,
       wantedLeader === null ? '' : `${wantedLeader} is to lead`,
     ];
-    const remark = remarks.filter((each) => each !== '').join(', ');
+    const remark = remarks.filter((each) => each !== '').join('; ');
     rows.push([String(id), readableKey(start), nodes.join(', '), ...moments, remark]);
   }
   return tableOf(rows);

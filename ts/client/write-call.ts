@@ -72,6 +72,9 @@ export class WriteCall extends Call {
     if (cause?.code === 'ERAFT_DISK_FULL' || cause?.code === 'ERAFT_OVERLOADED') {
       return new EraftError(cause.code, cause.message, { cause });
     }
+    // What may have happened is an earlier write, or the beginning of the session: its words would be wrong of this one.
+    if (cause?.outcome === 'unknown')
+      return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
     const why = cause?.message ?? 'the cluster has not answered yet';
     return new EraftError('ERAFT_UNAVAILABLE', `the write was not sent: ${why}`, { cause });
   }

@@ -1,4 +1,5 @@
 import { EraftError } from '../base/errors.js';
+import type { Logger } from '../base/logger.js';
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
 import type { Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { type Atlas, FIRST_SHARD } from './atlas.js';
@@ -21,7 +22,7 @@ export interface ControllerPorts {
   readonly order: (word: GroupWord) => void;
   /** Has `tick` called soon. */
   readonly wake: () => void;
-  readonly warn: (what: string, error: unknown) => void;
+  readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
 
 const LOOK_MS = 200;
@@ -74,7 +75,7 @@ export class Controller {
 
   constructor(ports: ControllerPorts) {
     this.#o = ports;
-    this.#history = new History(ports.rows);
+    this.#history = new History(ports.rows, ports.logger);
     this.#choices = new Choices(ports.rows);
   }
 
@@ -147,7 +148,7 @@ export class Controller {
     this.#seen = version;
     this.#busy = true;
     this.#look(now)
-      .catch((error: unknown) => this.#o.warn('shards cannot be placed now', error))
+      .catch((error: unknown) => this.#o.logger.warn('shards cannot be placed now', { error }))
       .finally(() => {
         this.#busy = false;
         if (this.isAsked) this.#o.wake();
@@ -254,7 +255,7 @@ export class Controller {
     if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `there is no node ${unknown.join(', ')}`);
     this.#demandShards();
     if (request.what === 'move' || nodes.includes(request.node)) return;
-    const why = `it lives on node ${nodes.join(', ')}. Move it there first`;
+    const why = `its nodes are ${nodes.join(', ')}. Move it there first`;
     throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${why}`);
   }
 

@@ -1,3 +1,4 @@
+import type { Logger } from '../base/logger.js';
 import type { Configuration, ShardInfo } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { digits, type Rows } from './rows.js';
@@ -21,10 +22,12 @@ interface Versions {
 /** The configurations that the cluster has had, by their numbers. Each shard has a row for each configuration that changed it. */
 export class History {
   readonly #rows: Rows;
+  readonly #logger: Pick<Logger, 'info'> | undefined;
   readonly #shards = new Map<number, Versions>();
   #number = 0;
 
-  constructor(rows: Rows) {
+  constructor(rows: Rows, logger?: Pick<Logger, 'info'>) {
+    this.#logger = logger;
     this.#rows = rows;
   }
 
@@ -80,6 +83,15 @@ export class History {
       return;
     }
     this.#number = number;
+    for (const { shard, nodes, learners } of shards.filter((each) => later.has(each.shard))) {
+      const change = learners.length > 0 ? 'a shard is moving' : 'a shard has changed';
+      this.#logger?.info(this.#shards.has(shard) ? change : 'a split has made a shard', {
+        configuration: number,
+        shard,
+        nodes,
+        learners,
+      });
+    }
     for (const [shard, versions] of later) this.#shards.set(shard, versions);
   }
 

@@ -230,7 +230,7 @@ function removed(conf: GroupConf, id: ReplicaId, view: MemberView): GroupConf | 
   if (isGone(conf, id)) return conf;
   const members = new Map(conf.members);
   members.delete(id);
-  if (having({ ...conf, members }, ROLE.voter).length > 0) return changedOnce(conf, members);
+  if (having({ ...conf, members }, ROLE.voter).length > 0) return promoted(changedOnce(conf, members), view);
   if (members.size === 0) {
     throw new EraftError('ERAFT_BAD_REQUEST', `replica ${id} is the only one: it cannot be removed`);
   }

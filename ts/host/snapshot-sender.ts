@@ -112,7 +112,7 @@ export class SnapshotSender {
     if (before !== undefined) this.#end(before);
     const fresh = { next: 0, taken: 0, reading: false, since: 0, offers: 0, snapshot: null };
     this.#transfers.set(to, { to, phase: 'queued', number: 0, ...fresh });
-    this.#o.logger.info('a replica is too far behind for the log: sending it a snapshot', this.#facts(to));
+    this.#o.logger.info('a replica is new, or too far behind for the log: sending it a snapshot', this.#facts(to));
   }
 
   /** The connection with that node has ended. */

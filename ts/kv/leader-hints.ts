@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../base/errors.js';
 import { encodeLeader } from '../proto/control-frames.js';
+import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Requester } from './requester.js';
 
@@ -64,14 +65,15 @@ export class LeaderHints {
   }
 
   notLeader(): EraftError {
-    return notLeader(this.#leader, this.#replica);
+    return notLeader(this.#leader, this.#replica, this.#group);
   }
 }
 
 /** Not applied, and where to go instead. @param here - this node */
-export function notLeader(leader: LeaderHint, here: ReplicaId): EraftError {
+export function notLeader(leader: LeaderHint, here: ReplicaId, group: number): EraftError {
   const { id } = leader;
-  const message = id === 0 ? 'there is no leader' : `replica ${id} is the leader`;
+  const of = group === DEFAULT_GROUP ? '' : ` of shard ${group}`;
+  const message = id === 0 ? `there is no leader${of}` : `replica ${id} is the leader${of}`;
   const elsewhere = id !== 0 && id !== here;
   return new EraftError('ERAFT_NOT_LEADER', message, elsewhere ? { leader } : {});
 }

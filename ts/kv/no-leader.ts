@@ -28,13 +28,27 @@ export function whyNoLeader(
     const majority = Math.floor(length / 2) + 1;
     const isFirst = group === host.group.id;
     const what = isFirst ? 'there is no leader' : `shard ${group} has no leader`;
-    const advice = isFirst ? 'If most are lost for good: eraft recover' : 'Start them. Other shards go on without them';
+    const rescue =
+      host.atlas.find(group)?.system === true
+        ? 'eraft backup while the shards are served, then eraft restore'
+        : 'eraft recover';
+    const advice = isFirst ? `If most are lost for good: ${rescue}` : 'Start them. Other shards go on without them';
     return `${what}: ${majority} of ${length} replicas must reach each other, but this one cannot reach ${missing}. ${advice}`;
   }
   if (host.membership.standing === 'blank' && away.length > 0) {
     return `there is no leader yet: a new cluster begins when all its replicas run, but this one cannot reach ${missing}`;
   }
   return 'there is no leader yet: the replicas are choosing one';
+}
+
+/** The same of a shard that has no replica here, by what other nodes have told. */
+export function whyNoneElsewhere(around: Around, group: number): string | undefined {
+  const { leader = 0, nodes = [] } = around.host.atlas.find(group) ?? {};
+  if (leader !== 0) return undefined;
+  const away = nodes.filter((id) => id !== around.replica && !around.network.connected(id));
+  if (away.length === 0) return `no leader of shard ${group} is known here`;
+  const missing = away.map((id) => named(id, around)).join(' and ');
+  return `shard ${group} has no leader: this node cannot reach ${missing}. Start them. Other shards go on without them`;
 }
 
 function named(id: ReplicaId, { host }: Around): string {

@@ -37,7 +37,7 @@ export class PlacementDesk {
       nodes: () => this.#nodes(),
       order: (word) => host.order(word),
       wake: () => host.wake(),
-      warn: (what, error) => logger.warn(what, { error }),
+      logger,
     });
   }
 

@@ -19,7 +19,6 @@ import { FEATURE, type Hello } from '../proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
 import { decodeMembersRequest } from '../proto/members.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
-import { nodeOf } from '../proto/replica-ids.js';
 import { malformed } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Guest } from '../transport/network.js';
@@ -28,12 +27,12 @@ import { Backups } from './backups.js';
 import { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
 import { Elsewhere } from './elsewhere.js';
-import { Farewell } from './farewell.js';
 import { Forwards } from './forwards.js';
 import { type GreetingOptions, Greetings } from './greeting.js';
-import { type LeaderHint, type LeaderHints, type LeaderListener, notLeader } from './leader-hints.js';
+import type { LeaderHint, LeaderHints, LeaderListener } from './leader-hints.js';
+import { Leaders } from './leaders.js';
 import { MemberDesk } from './member-desk.js';
-import { whyNoLeader } from './no-leader.js';
+import { whyNoLeader, whyNoneElsewhere } from './no-leader.js';
 import { PeerRequesters } from './peer-requesters.js';
 import { Deadlines, Gauge, type Pending } from './pending.js';
 import { PlacementDesk } from './placement-desk.js';
@@ -86,7 +85,7 @@ export class KvService implements HostService<Pending> {
   readonly #greetings: Greetings;
   readonly #router: Router;
   readonly #placement: PlacementDesk;
-  readonly #farewell = new Farewell();
+  readonly #leaders: Leaders;
   #closed = false;
 
   constructor(options: KvServiceOptions) {
@@ -94,11 +93,12 @@ export class KvService implements HostService<Pending> {
     this.snapshots = new SnapshotDesk(options.host);
     this.#options = options;
     this.#host = options.host;
+    this.#leaders = new Leaders(options, this.#shards);
     this.#context = {
       ...options,
       ask: (frame, from) => this.#router.take(frame, from),
       reject: (pending, error) => this.#reject(pending, error),
-      notLeader: (pending) => this.#reject(pending, this.#notLeader(pending.group)),
+      notLeader: (pending) => this.#reject(pending, this.#leaders.notLeader(pending.group)),
     };
     const { limits, machine } = options;
     const gauge = new Gauge(limits.readFramesMax, limits.readBytesMax);
@@ -133,7 +133,9 @@ export class KvService implements HostService<Pending> {
       context: this.#context,
       greetings: this.#greetings,
       shards: this.#shards,
-      elsewhere: new Elsewhere(this.#context, this.#forwards, this.#shared.waiting, (node) => this.#addressOf(node)),
+      elsewhere: new Elsewhere(this.#context, this.#forwards, this.#shared.waiting, (node) =>
+        this.#leaders.addressOf(node),
+      ),
       forwards: this.#forwards,
       deadlines: this.#deadlines,
       board: this.#board,
@@ -153,6 +155,14 @@ export class KvService implements HostService<Pending> {
 
   get leader(): LeaderHint {
     return this.#hints.leader;
+  }
+
+  /** Can it reach a leader? Shards go on without one of the first group. */
+  get isLed(): boolean {
+    return (
+      this.leader.id !== 0 ||
+      this.#host.atlas.shards.some(({ group, leader }) => leader !== 0 && group !== this.#host.group.id)
+    );
   }
 
   /** Where clients reach the members: host:port,… */
@@ -261,7 +271,7 @@ export class KvService implements HostService<Pending> {
     const shard = this.#shards.get(group.id);
     if (shard === undefined) return;
     shard.onRole();
-    this.#lookUpLeader(shard);
+    this.#leaders.lookUp(shard);
     if (group === this.#host.group) {
       if (group.node.role !== 'leader') this.#placement.failAll(() => this.#hints.notLeader());
       this.#options.onState(this.#board.role, group.node.term);
@@ -274,7 +284,9 @@ export class KvService implements HostService<Pending> {
     this.#compactions.sweep(now);
     this.#deadlines.advance(now, (pending) => {
       const shard = this.#shards.get(pending.group);
-      const code = pending.expire(shard === undefined ? undefined : whyNoLeader(this.#options, shard.group));
+      const code = pending.expire(
+        shard === undefined ? whyNoneElsewhere(this.#options, pending.group) : whyNoLeader(this.#options, shard.group),
+      );
       if (code !== null) this.#options.counters.reject(code);
     });
     this.#forwards.tick();
@@ -290,7 +302,7 @@ export class KvService implements HostService<Pending> {
     }
     this.#serving.sweep();
     this.#serving.resume();
-    if (this.#host.standing === 'removed') this.#lookUpLeader(this.#first);
+    if (this.#host.standing === 'removed') this.#leaders.lookUp(this.#first);
   }
 
   onForward(from: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
@@ -321,7 +333,7 @@ export class KvService implements HostService<Pending> {
   onConnected(id: ReplicaId, connected: boolean): void {
     if (!connected) this.#forwards.onDisconnected(id);
     for (const shard of this.#shards.values()) {
-      this.#lookUpLeader(shard);
+      this.#leaders.lookUp(shard);
       if (connected && id === shard.hints.leader.id) this.#router.releaseWaiting(shard);
     }
   }
@@ -347,36 +359,8 @@ export class KvService implements HostService<Pending> {
     this.#host.tags.abandon(ERRORS[code].wire, message);
   }
 
-  // ---- the leader
-
   get #hints(): LeaderHints {
     return this.#first.hints;
-  }
-
-  /** Who leads a group without a replica here is known by what nodes tell each other. */
-  #notLeader(group: number): EraftError {
-    const shard = this.#shards.get(group);
-    if (shard !== undefined) return shard.hints.notLeader();
-    const { leader: id = 0 } = this.#host.atlas.find(group) ?? {};
-    return notLeader({ id, address: this.#addressOf(id) }, this.replica);
-  }
-
-  #lookUpLeader({ group, hints }: Shard): void {
-    const { membership, standing } = this.#host;
-    const heir = nodeOf(group.node.heir);
-    const leader = nodeOf(group.node.leader);
-    const reachable = membership.ids.filter((member) => this.#addressOf(member) !== '');
-    const isOut = leader === 0 && standing === 'removed';
-    const others = reachable.filter((member) => member !== this.replica);
-    const id = isOut ? this.#farewell.next(this.#options.clock.now(), others, heir) : leader;
-    const endpoints = reachable.map((member) => this.#addressOf(member)).join(',');
-    const hint = { id, address: this.#addressOf(id), ...(isOut ? { removed: true } : {}) };
-    if (hints.set(hint, endpoints)) this.#options.counters.leaderChanges++;
-  }
-
-  /** Where clients reach a replica; '': not known. */
-  #addressOf(id: number): string {
-    return id === this.replica ? this.#options.clientAddress : (this.#host.peers.get(id)?.clientAddress ?? '');
   }
 
   #reject(pending: Pending, error: EraftError): void {

@@ -1,6 +1,7 @@
 import { highestOf } from '../base/feature-level.js';
 import { decodeStatusReply } from '../proto/control-frames.js';
 import { FRAME, frameBody, frameOf } from '../proto/frame.js';
+import { confStateOf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { PEEK } from '../storage/index.js';
 import type { Trouble } from '../transport/trouble.js';
@@ -102,7 +103,15 @@ export class StatusBoard {
     const { cluster: clusterId, conf } = host.membership;
     const isSplit = host.atlas.find(host.group.id)?.system === true;
     const shards = isSplit ? shardList(host.atlas) : {};
-    return { clusterId, leader: leader === 0 ? null : leader, featureLevel: conf.level.number, replicas, ...shards };
+    const { learners } = confStateOf(conf);
+    return {
+      clusterId,
+      leader: leader === 0 ? null : leader,
+      featureLevel: conf.level.number,
+      replicas,
+      learners,
+      ...shards,
+    };
   }
 
   /** undefined: absent. null: not in memory. */

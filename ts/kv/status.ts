@@ -47,6 +47,8 @@ export interface ClusterStatus {
   readonly leader: ReplicaId | null;
   readonly featureLevel: number;
   readonly replicas: readonly ReplicaStatus[];
+  /** Those of them that do not vote. */
+  readonly learners?: readonly ReplicaId[];
   /** Once the store was split. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;

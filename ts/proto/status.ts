@@ -98,6 +98,8 @@ export interface ClusterStatus {
   /** In force, as far as the replica that answered knows. docs/upgrades.md */
   readonly featureLevel?: number;
   readonly replicas: readonly ReplicaStatus[];
+  /** Those of them that do not vote. */
+  readonly learners?: readonly number[];
   /** In the order of their keys, once the store was split. Of very many, the first ones: `shardCount` is the number of all. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;

@@ -13,7 +13,7 @@ export function health(served: Served | undefined): Answer {
 export function ready({ served }: Exchange): Answer {
   const { role } = served.service.status();
   const { id } = served.service.leader;
-  const good = id !== 0 && !['failed', 'unknown', 'blank', 'removed'].includes(role);
+  const good = served.service.isLed && !['failed', 'unknown', 'blank', 'removed'].includes(role);
   return json(
     good ? 200 : 503,
     { ready: good, role, leader: id === 0 ? null : id },

@@ -29,6 +29,8 @@ export interface ServedService {
   readonly clusterId: string;
   readonly replica: number;
   readonly leader: ServedLeader;
+  /** Can it reach a leader: that of the cluster, or of any shard? */
+  readonly isLed: boolean;
   /** Where clients reach the members: host:port,… */
   readonly endpoints: string;
   handle(frame: Uint8Array, from: Requester): void;

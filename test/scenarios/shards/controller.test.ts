@@ -1,6 +1,7 @@
 // MIT 6.824, part 4A: which shards live where, as nodes join and leave, and as people move them.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { statusTable } from '../../../ts/cli/commands/status.js';
 import type { Client } from '../../../ts/client/client.js';
 import type { Configuration } from '../../../ts/client/placement.js';
 import { PATIENCE_MS, ShardedStore } from './store.js';
@@ -163,5 +164,18 @@ test('a chosen leader keeps its shards when others join, and a request that is r
   assert.deepEqual(
     shards.map(({ leader }) => leader),
     [3, 3, 3],
+  );
+});
+
+test('the status names a voter that is away, and its removal has a learner vote in the same change', async () => {
+  await using store = await ShardedStore.open({ seed: 4114, nodes: 3, splits: '5' });
+  await store.join();
+  await store.crash(3);
+  await store.pass(3_000);
+  assert.match(statusTable(await store.wait(store.client.status())), /replica 3 votes, and is away/);
+  const nodes = await store.wait(store.cluster.remove(3));
+  assert.deepEqual(
+    nodes.map(({ role }) => role),
+    ['voter', 'voter', 'voter'],
   );
 });

@@ -53,3 +53,17 @@ test('Challenge2Partial: of shards that are to move, those whose nodes live arri
   await store.wait(Promise.all(moves));
   await lost.checkAndAppend();
 });
+
+test('without a majority of the voters a node is ready while any shard is led, and errors name the shard that is not', async () => {
+  await using store = await ShardedStore.open({ seed: 4503, nodes: 6 });
+  const [first] = await halves(store);
+  await store.crash(1, 2, 3);
+  await store.pass(5_000);
+  const { service } = store.sim.node(4);
+  assert.deepEqual([service.leader.id, service.isLed], [0, true]);
+  const named = new RegExp(`shard ${first} has no leader: .*replica 1`);
+  await assert.rejects(store.wait(store.text.get('0', { timeoutMs: 1_000 })), named);
+  await store.crash(5, 6);
+  await store.pass(5_000);
+  assert.equal(service.isLed, false);
+});

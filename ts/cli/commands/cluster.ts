@@ -77,7 +77,7 @@ export function addCluster(program: Command, io: Io, run: (action: Action) => vo
         const found = await patiently(flags, io, SETTINGS[setting](value), TIMEOUT_MS);
         await write(
           io.stderr,
-          'eraft: shards move now, but for those that were moved by hand: eraft status shows them\n',
+          'eraft: shards move now, except those that were moved by hand: eraft status shows them\n',
         );
         await write(io.stdout, configurationText(found, true));
         return EXIT.ok;

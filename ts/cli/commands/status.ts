@@ -44,7 +44,7 @@ function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[
 /** What an operator should do something about, a line each. */
 function remarks(status: ClusterStatus): string[] {
   const { replicas } = status;
-  const lines = levelRemark(status);
+  const lines = [...levelRemark(status), ...voterRemarks(status)];
   for (const { id, problem, diskFull, peers = [] } of replicas) {
     if (problem !== undefined) lines.push(`replica ${id}: ${problem}`);
     if (diskFull === true) lines.push(`replica ${id}: the disk is full, so another replica leads if it has room`);
@@ -57,6 +57,16 @@ function remarks(status: ClusterStatus): string[] {
     }
   }
   return lines;
+}
+
+/** The shards of a node that is away go to others by themselves. Its vote does not. */
+function voterRemarks({ replicas, learners = [] }: ClusterStatus): string[] {
+  if (learners.length === 0) return [];
+  const away = replicas.filter(({ id, reachable }) => !reachable && !learners.includes(id));
+  return away.map(
+    ({ id }) =>
+      `replica ${id} votes, and is away: start it, or have another one vote instead (eraft node remove ${id})`,
+  );
 }
 
 /** Who keeps the feature level from rising. */
