@@ -36,11 +36,13 @@ export class Stage {
   commit = 0;
   firstIndex = 1;
   sender: SnapshotSender;
+  readonly traffic: SnapshotTraffic;
   files: MemorySnapshots;
   readonly needy = new Set<number>();
 
   constructor(disk: SnapshotDisk, limits: Partial<ReplicaLimits> = {}, followers = [2]) {
     this.limits = { ...REPLICA_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
+    this.traffic = new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now());
     this.files = new MemorySnapshots(disk);
     this.sender = this.startSender();
     for (const id of followers) this.startReceiver(id, emptyDisk());
@@ -70,7 +72,7 @@ export class Stage {
       random: () => 0,
       logger: SILENT,
       limits: this.limits,
-      traffic: new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now()),
+      traffic: this.traffic,
       want: () => this.wants++,
       sent: () => undefined,
     });
@@ -90,7 +92,7 @@ export class Stage {
       termAt: () => 0,
     };
     const options = { group: 1, node, files, network: this.network(id), clock: this.clock, logger: SILENT };
-    const receiver = new SnapshotReceiver({ ...options, sent: () => undefined });
+    const receiver = new SnapshotReceiver({ ...options, traffic: this.traffic, sent: () => undefined });
     this.receivers.set(id, receiver);
     this.disks.set(id, files);
     return receiver;

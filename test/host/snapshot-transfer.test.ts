@@ -22,7 +22,7 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.files.held.length, 1, 'kept while the follower may ask again');
     stage.needy.delete(2);
     stage.run();
-    assert.deepEqual([stage.files.held, stage.sender.streams], [[], 0]);
+    assert.deepEqual([stage.files.held, stage.traffic.streams], [[], 0]);
   });
 
   test('no more than two chunks are on their way, and none while others wait for the peer', () => {
@@ -50,18 +50,18 @@ describe('a snapshot on its way', () => {
       stage.time.runTo(ms);
       stage.run();
       assert.ok(
-        stage.sender.sentBytes <= 100 * ms + 100_000 * 0.1 + 2 * 10_000,
-        `${stage.sender.sentBytes} after ${ms} ms`,
+        stage.traffic.sentBytes <= 100 * ms + 100_000 * 0.1 + 2 * 10_000,
+        `${stage.traffic.sentBytes} after ${ms} ms`,
       );
     }
-    assert.ok(stage.sender.sentBytes >= 950_000, `${stage.sender.sentBytes}: the rate is used`);
+    assert.ok(stage.traffic.sentBytes >= 950_000, `${stage.traffic.sentBytes}: the rate is used`);
   });
 
   test('as many streams as are allowed; the next one begins when one has ended', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 3, 100), { snapshotStreamsMax: 2 }, [2, 3, 4]);
     for (const id of [2, 3, 4]) stage.need(id);
     stage.sender.advance();
-    assert.deepEqual([stage.sender.streams, new Set(stage.log.map((sent) => sent.to))], [2, new Set([2, 3])]);
+    assert.deepEqual([stage.traffic.streams, new Set(stage.log.map((sent) => sent.to))], [2, new Set([2, 3])]);
     stage.run();
     assert.deepEqual(stage.offered.sort(), [2, 3, 4]);
   });
@@ -129,7 +129,7 @@ describe('a snapshot on its way', () => {
       stage.time.runTo(ms);
       stage.run();
     }
-    assert.deepEqual([stage.failed, stage.sender.streams, stage.files.held], [[2], 0, []]);
+    assert.deepEqual([stage.failed, stage.traffic.streams, stage.files.held], [[2], 0, []]);
   });
 
   test('a refusal is told to the core; the next attempt waits a moment', () => {
@@ -248,7 +248,7 @@ describe('who receives', () => {
     stage.run(3);
     receiver.onChunk(3, { group: 1, transfer: 1, number: 1 }, new Uint8Array(100).fill(2)); // not from who sends
     receiver.onChunk(1, { group: 1, transfer: 99, number: 1 }, new Uint8Array(100).fill(2)); // of another transfer
-    assert.equal(receiver.receivedBytes, 100);
+    assert.equal(stage.traffic.receivedBytes, 100);
   });
 
   test('another leader’s snapshot takes the place of what was coming', () => {

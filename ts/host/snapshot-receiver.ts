@@ -8,6 +8,7 @@ import type { RaftNode } from '../raft/raft-node.js';
 import type { SnapshotPoint } from '../raft/ready.js';
 import type { Network } from '../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './snapshot-files.js';
+import type { SnapshotTraffic } from './snapshot-traffic.js';
 
 const CHUNKS_WAITING_MAX = 4; // not yet written: more than any sender's window
 /** After an installation that could not be done. */
@@ -17,6 +18,7 @@ export interface SnapshotReceiverOptions {
   readonly group: number;
   readonly node: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
   readonly files: SnapshotFiles;
+  readonly traffic: SnapshotTraffic;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -50,7 +52,6 @@ export class SnapshotReceiver {
   #incoming: Incoming | null = null;
   #complete: SnapshotInfo | null = null; // held
   #notBefore = Number.NEGATIVE_INFINITY;
-  receivedBytes = 0;
 
   constructor(options: SnapshotReceiverOptions) {
     this.#o = options;
@@ -92,7 +93,7 @@ export class SnapshotReceiver {
     if (number !== incoming.expected || incoming.waiting >= CHUNKS_WAITING_MAX) return;
     incoming.expected += 1;
     incoming.waiting += 1;
-    this.receivedBytes += chunk.length;
+    this.#o.traffic.receivedBytes += chunk.length;
     this.#o.files.receiveChunk(number, chunk, (error, next) => {
       incoming.waiting -= 1;
       if (next === null || this.#incoming !== incoming) this.#abandon(incoming, error);

@@ -77,8 +77,6 @@ export class SnapshotSender {
   readonly #transfers = new Map<ReplicaId, Transfer>();
   readonly #notBefore = new Map<ReplicaId, number>();
   #numbers: number;
-  sentBytes = 0;
-  sentSnapshots = 0;
 
   constructor(options: SnapshotSenderOptions) {
     this.#o = options;
@@ -88,13 +86,6 @@ export class SnapshotSender {
   /** Is there anybody who needs a snapshot? */
   get isBusy(): boolean {
     return this.#transfers.size > 0;
-  }
-
-  /** Streams under way. */
-  get streams(): number {
-    let count = 0;
-    for (const { phase } of this.#transfers.values()) if (isStream(phase)) count += 1;
-    return count;
   }
 
   /** The log behind here is needed by followers that get a snapshot now; Infinity: there is none. */
@@ -229,7 +220,7 @@ export class SnapshotSender {
           bytes,
         ])
       ) {
-        this.sentBytes += bytes.length;
+        this.#o.traffic.sentBytes += bytes.length;
       }
       this.#send(transfer, snapshot);
     });
@@ -238,7 +229,7 @@ export class SnapshotSender {
   /** All of it is there: now the cores talk. */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
     this.#setPhase(transfer, 'held');
-    this.sentSnapshots += 1;
+    this.#o.traffic.sent += 1;
     this.#o.logger.info('a replica has received the whole snapshot', { ...this.#facts(transfer.to), index });
     if (!this.#o.node.offerSnapshot(transfer.to, { index, term }))
       this.#fail(transfer, 'the log behind it was deleted meanwhile');

@@ -6,6 +6,12 @@ const BURST_MS = 100;
 export class SnapshotTraffic {
   /** Those that are being sent. */
   streams = 0;
+  /** Since this process began. */
+  made = 0;
+  sent = 0;
+  installed = 0;
+  sentBytes = 0;
+  receivedBytes = 0;
   readonly rate: ByteRate;
 
   constructor(bytesPerSecondMax: number, now: number) {

@@ -49,7 +49,7 @@ export interface SnapshotsOptions {
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }
 
-/** For metrics: the last complete snapshot here, and what was done since this process began. */
+/** For metrics: the last complete snapshot here, and what all groups have done since this process began. */
 export interface SnapshotCounts {
   readonly snapshotIndex: number;
   readonly snapshotBytes: number;
@@ -79,8 +79,6 @@ export class Snapshots {
   #makeNotBefore = Number.NEGATIVE_INFINITY;
   #waiting: Waiting[] = [];
   #install: SnapshotPoint | null = null; // waits for what is being applied
-  #made = 0;
-  #installed = 0;
   #stopped = false;
 
   constructor(options: SnapshotsOptions) {
@@ -97,16 +95,17 @@ export class Snapshots {
 
   /** @param latest - null when the storage cannot be asked any more */
   counts(latest: SnapshotInfo | null): SnapshotCounts {
+    const { traffic } = this.#o;
     return {
       snapshotIndex: latest?.index ?? 0,
       snapshotBytes: latest?.bytes ?? 0,
-      snapshotStreams: this.sender.streams,
+      snapshotStreams: traffic.streams,
       snapshotInstalling: this.#o.node.installing ? 1 : 0,
-      snapshotsMade: this.#made,
-      snapshotsSent: this.sender.sentSnapshots,
-      snapshotsInstalled: this.#installed,
-      snapshotSentBytes: this.sender.sentBytes,
-      snapshotReceivedBytes: this.receiver.receivedBytes,
+      snapshotsMade: traffic.made,
+      snapshotsSent: traffic.sent,
+      snapshotsInstalled: traffic.installed,
+      snapshotSentBytes: traffic.sentBytes,
+      snapshotReceivedBytes: traffic.receivedBytes,
     };
   }
 
@@ -174,7 +173,11 @@ export class Snapshots {
       this.#notInstalled(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is gone'));
       return;
     }
-    this.#o.logger.info('a snapshot is being installed', { index: point.index, bytes: info.bytes });
+    this.#o.logger.info('a snapshot is being installed', {
+      group: this.#o.group,
+      index: point.index,
+      bytes: info.bytes,
+    });
     const conf = this.#o.noting(info.conf);
     this.#o.files.install(point, conf, (error) => {
       if (this.#stopped) return;
@@ -182,9 +185,9 @@ export class Snapshots {
         this.#notInstalled(point, error);
         return;
       }
-      this.#installed += 1;
+      this.#o.traffic.installed += 1;
       this.receiver.onInstalled(true);
-      this.#o.logger.info('a snapshot has been installed', { index: point.index });
+      this.#o.logger.info('a snapshot has been installed', { group: this.#o.group, index: point.index });
       this.#o.onInstalled(info, conf);
     });
   }
@@ -216,7 +219,7 @@ export class Snapshots {
         this.#makeNotBefore = clock.now() + RETRY_MS;
         logger.warn('a snapshot could not be made', { error });
       } else {
-        this.#made += 1;
+        this.#o.traffic.made += 1;
         logger.info('a snapshot was made', { index: info.index, bytes: info.bytes });
       }
       const answered = this.#waiting.filter((waiting) => waiting.from <= from);
