@@ -18,6 +18,7 @@ function kept(
   const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
   return cutTo({
     node,
+    total: { groups: 1, bytes: 1_000, entries: 100 },
     limits,
     flushed: 100,
     keepsLogFrom: Number.POSITIVE_INFINITY,
@@ -60,4 +61,11 @@ test('the log behind a snapshot that is on its way stays, up to twice the limit'
   );
   assert.equal(kept({ maxLogEntries: 49, keepsLogFrom: 50 }), 76);
   assert.equal(kept({ keepsLogFrom: 5 }), 5, 'also of what everybody else has');
+});
+
+test('the limits are for all groups together, and so is what stays', () => {
+  assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 } }), 20);
+  assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }), 97);
+  const beside = { total: { groups: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
+  assert.equal(kept(beside), 20, 'a quiet group keeps its few entries beside a busy one');
 });

@@ -25,7 +25,8 @@ function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogByte
     const { first: firstIndex, last: lastIndex } = log;
     const kept = { ...node, truncatable: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
     const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
-    const to = cutTo({ node: kept, limits, flushed: lastIndex, keepsLogFrom, logTimes, requested: false });
+    const total = { groups: 1, bytes: kept.logBytes, entries: lastIndex - firstIndex + 1 };
+    const to = cutTo({ node: kept, total, limits, flushed: lastIndex, keepsLogFrom, logTimes, requested: false });
     log.first = Math.max(log.first, to + 1);
   };
   for (let snapshots = 1; snapshots <= 50; snapshots++) {

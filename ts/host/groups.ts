@@ -11,6 +11,9 @@ import { Rest } from './rest.js';
 import type { HostService } from './surroundings.js';
 import { Words } from './words.js';
 
+/** Groups that rest, whose log is looked at in one tick. */
+const TIDY_MAX = 16;
+
 export interface GroupsOptions<W> extends Shared<W> {
   /** The group that all nodes belong to. */
   readonly first: Hosted<W>;
@@ -40,6 +43,8 @@ export class Groups<W> {
   readonly #awaiting = new Set<Hosted<W>>();
   /** Those whose commands wait for more. */
   readonly #gathering = new Set<Hosted<W>>();
+  /** Those that have not had their turn in this round of `#tidyResting`. */
+  #untidy: Hosted<W>[] = [];
   #births = 0;
   #service: HostService<W> | null = null;
 
@@ -155,6 +160,7 @@ export class Groups<W> {
       hosted.tick(now, afterPause, progress, isAdmitted);
       this.busy.add(hosted);
     }
+    this.#tidyResting(now, progress);
     this.residents.sweep(awake);
     this.census.measure(now, awake);
     this.comparisons.look(now);
@@ -162,6 +168,14 @@ export class Groups<W> {
 
   stop(): void {
     for (const hosted of this.#groups.values()) hosted.stop();
+  }
+
+  #tidyResting(now: number, progress: Progress): void {
+    if (this.rest.count === 0) return;
+    if (this.#untidy.length === 0) this.#untidy = [...this.#groups.values()];
+    for (const hosted of this.#untidy.splice(-TIDY_MAX)) {
+      if (!hosted.group.isStopped && !this.rest.awake.has(hosted)) hosted.tidy(now, progress);
+    }
   }
 
   #onBirths(births: readonly GroupBirth[]): void {

@@ -12,7 +12,7 @@
 //   proposals.ts  the commands of a turn, as records                        conf-records.ts  records that name the members
 //   inbound.ts    a leader's records, checked                               applier.ts     when entries are applied
 //   outbox.ts     the messages of a turn, as one frame for each node        disk-health.ts  a full or stalled disk
-//   pulse.ts      ticks, and what a pause means                             disk-watch.ts  a long log
+//   pulse.ts      ticks, and what a pause means                             log-cutter.ts  a long log
 //   peer-events.ts  what the network tells (peer-messages.ts: Raft's part)  snapshots.ts   made, sent, received, installed
 //   peer-book.ts  what is known of the nodes                                commit-news.ts  when followers hear the commit index
 //   repair.ts     a log that has forgotten something; witnesses.ts: who is asked
@@ -30,6 +30,7 @@ import { Convoy } from './convoy.js';
 import type { Group } from './group.js';
 import { Groups } from './groups.js';
 import { Hosted, type Shared } from './hosted.js';
+import { LogTotal } from './log-keeping.js';
 import type { Membership, Standing } from './membership.js';
 import { newGroup } from './new-group.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
@@ -99,6 +100,7 @@ export class Host<W> {
       writeTide: new Tide(clock),
       newsTide: new Tide(clock),
       convoy: new Convoy(),
+      logTotal: new LogTotal(),
       traffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.book.factsOf(node).levelMax : 0),
       touch: (hosted) => this.#groups.touch(hosted),

@@ -5,8 +5,9 @@ import { Changes } from './changes.js';
 import type { Members } from './conf-records.js';
 import type { Convoy } from './convoy.js';
 import { DiskHealth } from './disk-health.js';
-import { DiskWatch } from './disk-watch.js';
 import { Group } from './group.js';
+import { LogCutter } from './log-cutter.js';
+import type { LogTotal } from './log-keeping.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
 import type { Outbox } from './outbox.js';
 import { witnessed } from './recovered-node.js';
@@ -28,6 +29,7 @@ export interface Shared<W> extends HostOptions {
   readonly writeTide: Tide;
   readonly newsTide: Tide;
   readonly convoy: Convoy;
+  readonly logTotal: LogTotal;
   readonly traffic: SnapshotTraffic;
   /** The highest feature level that another node understands; 0: it is away. */
   readonly levelMaxOf: (node: number) => number;
@@ -63,7 +65,7 @@ export class Hosted<W> {
   /** null: there was nothing to do about any, as in most groups. */
   #snapshots: Snapshots | null = null;
   readonly #shared: Shared<W>;
-  readonly #disk: DiskWatch<W>;
+  readonly #cutter: LogCutter<W>;
   readonly #health: DiskHealth<W>;
   readonly #terms: TermGuard;
   #wantsResults: GroupListener<W>['wantsResults'] = () => false;
@@ -124,7 +126,7 @@ export class Hosted<W> {
           wake();
         },
       });
-    this.#disk = new DiskWatch(this.group, shared, () => this.#snapshots ?? NOTHING_KEPT);
+    this.#cutter = new LogCutter(this.group, shared, () => this.#snapshots ?? NOTHING_KEPT);
     this.#health = new DiskHealth(this.group, shared);
     this.#terms = new TermGuard(clock, () => this.group.node.term);
   }
@@ -213,7 +215,12 @@ export class Hosted<W> {
     if (!afterPause) this.#health.judge(now, progress.diskFull);
     if (takesPart) this.group.node.tick(afterPause);
     this.changes.tick();
-    this.#disk.tidy(now, progress);
+    this.#cutter.tidy(now, progress, false);
+  }
+
+  /** Now and then, while it rests: its log can be cut only when the store has flushed, and that may be much later. */
+  tidy(now: number, progress: Progress): void {
+    this.#cutter.tidy(now, progress, true);
   }
 
   /** What was on its way to or from a node is lost. */
@@ -235,13 +242,14 @@ export class Hosted<W> {
           reject(error);
           return;
         }
-        this.#disk.request();
+        this.#cutter.request();
         resolve(info);
       });
     });
   }
 
   stop(): void {
+    if (!this.group.isStopped) this.#cutter.stop();
     this.#snapshots?.stop();
     this.group.stop();
   }

@@ -1,9 +1,19 @@
 import type { RaftNode } from '../raft/raft-node.js';
 import type { ReplicaLimits } from './options.js';
 
+/** The log of a node: the entries of all its groups. The limits are for this. */
+export class LogTotal {
+  groups = 0;
+  bytes = 0;
+  entries = 0;
+  /** One flush of the store serves them all. */
+  flushAskedAt = Number.NEGATIVE_INFINITY;
+}
+
 /** What is known where it is decided how much of the log stays. */
 export interface LogKept {
   readonly node: Pick<RaftNode, 'truncatable' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'startOfLast'>;
+  readonly total: Pick<LogTotal, 'groups' | 'bytes' | 'entries'>;
   readonly limits: Pick<ReplicaLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has on disk. */
   readonly flushed: number;
@@ -25,27 +35,35 @@ export interface LogKept {
  *          of an index at or behind the cut. The log behind a snapshot that is on its way stays until its follower goes
  *          on from there, up to `logTimes` the limit: beyond it, that follower begins again with a newer one.
  * Rests:   `node.truncatable`; the engine refuses to pass the flushed index, too.
- * Checked: test/host/log-keeping.test.ts; test/kv/snapshots.test.ts, the data folder stays bounded.
+ * Checked: test/host/log-keeping.test.ts; test/kv/snapshots.test.ts, the data folder stays bounded; test/scenarios/shards/space.test.ts.
  */
-export function cutTo({ node, limits, flushed, keepsLogFrom, logTimes, requested }: LogKept): number {
+export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, requested }: LogKept): number {
   const { truncatable, lastIndex, logBytes } = node;
   const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
   const entries = lastIndex - node.firstIndex + 1;
-  const long = isOver(logBytes, maxLogBytes) || isOver(entries, maxLogEntries);
   let to = truncatable;
-  if (requested || long) {
+  if (requested || isLong(total.bytes, total.entries, limits)) {
     // Half of the limit at most, so that the next cut is not due at once.
     const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
-    const byEntries = maxLogEntries < 0 ? 0 : lastIndex - Math.floor(maxLogEntries / 2);
-    to = Math.max(to, node.startOfLast(bytes), byEntries);
+    const byEntries =
+      maxLogEntries < 0 ? 0 : lastIndex - shareOf(maxLogEntries / 2, entries, total.entries, total.groups);
+    to = Math.max(to, node.startOfLast(shareOf(bytes, logBytes, total.bytes, total.groups)), byEntries);
   }
-  const farTooLong = isOver(logBytes, logTimes * maxLogBytes) || isOver(entries, logTimes * maxLogEntries);
+  const farTooLong = isOver(total.bytes, logTimes * maxLogBytes) || isOver(total.entries, logTimes * maxLogEntries);
   if (!farTooLong) to = Math.min(to, keepsLogFrom);
   return Math.min(to, flushed);
 }
 
-/** Is the log so long that only the store's flush stands in the way of cutting it? */
-export function wantsFlush(logBytes: number, entries: number, limits: LogKept['limits']): boolean {
+/**
+ * What one group keeps of all that stays. Half of it is divided by how much each has, so that busy ones keep their last moments; half
+ * in equal parts, so that a quiet one needs no snapshot for its few entries.
+ */
+function shareOf(stays: number, own: number, all: number, groups: number): number {
+  return Math.floor((stays * (own / Math.max(1, all) + 1 / groups)) / 2);
+}
+
+/** Is the log over its limits? */
+export function isLong(logBytes: number, entries: number, limits: LogKept['limits']): boolean {
   return isOver(logBytes, limits.maxLogBytes) || isOver(entries, limits.maxLogEntries);
 }
 

@@ -1,34 +1,39 @@
 import type { Logger } from '../base/logger.js';
 import type { Progress, Storage } from '../storage/index.js';
 import type { Group } from './group.js';
-import { cutTo, type LogKept, wantsFlush } from './log-keeping.js';
+import { cutTo, isLong, type LogKept, type LogTotal } from './log-keeping.js';
 import type { ReplicaLimits } from './options.js';
 
 const FLUSH_EVERY_MS = 1_000;
 /** A tick is too often where a node has a thousand groups that are in use. */
 const LOOK_EVERY_MS = 250;
 
-export interface DiskWatchOptions {
+export interface LogCutterOptions {
   readonly id: number;
   readonly storage: Storage;
   readonly logger: Logger;
   readonly limits: ReplicaLimits;
+  readonly logTotal: LogTotal;
 }
 
 /** Keeps the log of a group as short as it may be. */
-export class DiskWatch<W> {
+export class LogCutter<W> {
   readonly #group: Group<W>;
-  readonly #options: DiskWatchOptions;
+  readonly #options: LogCutterOptions;
   readonly #kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>;
   #requested = 0; // an applied index; 0: nobody asks
-  #flushAskedAt = Number.NEGATIVE_INFINITY;
+  /** Its part of the total. */
+  #bytes = 0;
+  #entries = 0;
+  #cut = 0; // the storage knows that the log may go up to here
   #lookedAt = Number.NEGATIVE_INFINITY;
 
   /** @param kept - the log that is needed by followers that get a snapshot now */
-  constructor(group: Group<W>, options: DiskWatchOptions, kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>) {
+  constructor(group: Group<W>, options: LogCutterOptions, kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>) {
     this.#group = group;
     this.#options = options;
     this.#kept = kept;
+    options.logTotal.groups += 1;
   }
 
   /** Has the log cut, but for its newest part, as soon as the store has flushed what is applied now. */
@@ -37,24 +42,41 @@ export class DiskWatch<W> {
   }
 
   /** Cuts the log where it is no longer needed (log-keeping.ts), and has the store flush when that stands in the way. */
-  tidy(now: number, { logBytes, diskFull }: Pick<Progress, 'logBytes' | 'diskFull'>): void {
-    const { storage, limits } = this.#options;
+  tidy(now: number, { logBytes, diskFull }: Pick<Progress, 'logBytes' | 'diskFull'>, rests: boolean): void {
+    const { storage, limits, logTotal: total } = this.#options;
     const { id: group, node, applier } = this.#group;
     if (node.installing || (!diskFull && now - this.#lookedAt < LOOK_EVERY_MS)) return;
     this.#lookedAt = now;
+    const compacted = Math.min(storage.log.compacted(group), applier.applied);
+    if (compacted >= node.firstIndex) this.#compacted(compacted);
+    this.#count(node.logBytes, node.lastIndex - node.firstIndex + 1);
     const flushed = storage.machine.flushed(group);
     const requested = this.#requested > 0;
     const { keepsLogFrom, logTimes } = this.#kept();
-    const to = cutTo({ node, limits, flushed, keepsLogFrom, logTimes: diskFull ? 1 : logTimes, requested });
-    if (to >= node.firstIndex) storage.log.truncate(group, to);
-    const compacted = Math.min(storage.log.compacted(group), applier.applied);
-    if (compacted >= node.firstIndex) this.#compacted(compacted);
+    const to = cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes: diskFull ? 1 : logTimes, requested });
+    // Each call wakes a thread: a group that rests makes one only with news.
+    if (to >= node.firstIndex && (!rests || to > this.#cut)) storage.log.truncate(group, to);
+    this.#cut = Math.max(this.#cut, to);
     if (flushed >= this.#requested) this.#requested = 0;
-    const long = wantsFlush(Math.max(logBytes, node.logBytes), node.lastIndex - node.firstIndex + 1, limits);
+    const long = isLong(Math.max(logBytes, total.bytes), total.entries, limits);
     if (!long && !requested) return;
-    if (now - this.#flushAskedAt < FLUSH_EVERY_MS || flushed >= applier.applied) return;
-    this.#flushAskedAt = now;
+    if (now - total.flushAskedAt < FLUSH_EVERY_MS || flushed >= applier.applied) return;
+    total.flushAskedAt = now;
     storage.machine.flush();
+  }
+
+  /** The group has gone from this node. */
+  stop(): void {
+    this.#count(0, 0);
+    this.#options.logTotal.groups -= 1;
+  }
+
+  #count(bytes: number, entries: number): void {
+    const { logTotal } = this.#options;
+    logTotal.bytes += bytes - this.#bytes;
+    logTotal.entries += entries - this.#entries;
+    this.#bytes = bytes;
+    this.#entries = entries;
   }
 
   #compacted(index: number): void {
