@@ -24,6 +24,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
     atlas,
     rows: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
     first: 1,
+    shardsOfNodeMax: 100,
     isSharded: () => true,
     leads: () => true,
     nodes: () => nodes,

@@ -75,6 +75,10 @@ export class FakeReplica implements ServedReplica, ServedService {
     return this.leader.id !== 0;
   }
 
+  isLeaderless(): boolean {
+    return false;
+  }
+
   setLeader(leader: ServedLeader): void {
     this.leader = leader;
     for (const listener of this.#listeners) listener(leader, this.endpoints);

@@ -44,6 +44,20 @@ for (const kind of FRONTS) {
         assert.equal((await get('?at=1')).number, 1);
       }));
 
+    test('requests for a shard without a leader leave half of the places to others', (t) =>
+      withServed(
+        kind,
+        async ({ server: { port }, replica }) => {
+          t.mock.method(replica.service, 'isLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
+          const statusOf = async (path: string) => (await httpJson(port, path)).status;
+          assert.deepEqual(
+            [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/kv/a')],
+            [429, 429, 404],
+          );
+        },
+        { httpRequestsMax: 1, httpDownloadsMax: 1 },
+      ));
+
     test('what cannot be is refused, and says why', () =>
       withServed(kind, async ({ server: { port } }) => {
         const wrong: readonly (readonly [string, string, RegExp])[] = [

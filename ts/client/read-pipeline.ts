@@ -13,7 +13,7 @@ import { Backoff } from './backoff.js';
 import { type Awaiting, isAboutReplica } from './channel.js';
 import { mayRead, type ReadCall, type ReadPlace } from './read-call.js';
 import type { Shard } from './shards.js';
-import { Lane, type Traffic } from './traffic.js';
+import { Lane, Silence, type Traffic } from './traffic.js';
 import { keyEmpty, keyTooLarge, tooLarge } from './write-intake.js';
 import type { PipelineParts } from './write-pipeline.js';
 
@@ -100,6 +100,7 @@ const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 
 export class ReadPipeline implements ReadPlace {
   readonly group: number;
+  readonly silence = new Silence();
   readonly #parts: PipelineParts;
   readonly #owner: ReadOwner;
   readonly #backoff: Backoff;
@@ -235,6 +236,7 @@ export class ReadPipeline implements ReadPlace {
     if (entries.count !== keys) throw malformed(`${entries.count} entries for ${keys} keys`);
     this.#forget(batch);
     this.#lastRefusal = undefined;
+    this.silence.end();
     this.#backoff.reset();
     if (entries.leavesOut && batch.kind.flags !== READ_FLAG.noValues) this.#takeSome(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
@@ -331,6 +333,6 @@ function sameKind(a: ReadKind, b: ReadKind): boolean {
 }
 
 function answerTooLarge(bytes: number, bytesMax: number): EraftError {
-  const message = `the values have ${bytes} bytes, one answer has at most ${bytesMax}: ask for fewer keys`;
+  const message = `the values have ${bytes} bytes or more, one answer has at most ${bytesMax}: ask for fewer keys`;
   return new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes, bytesMax });
 }

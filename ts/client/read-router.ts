@@ -56,15 +56,17 @@ export class ReadRouter implements ChannelUser, ReadOwner {
         `too many reads are waiting to be sent: ${waiting} keys. Call again later`,
       );
     }
-    this.#place(call, keys, kind);
+    this.#place(call, keys, kind, 2 * waiting >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax);
     this.#parts.pending.add(call, signal);
     this.#parts.turn.touch();
   }
 
   /** @throws EraftError */
-  #place(call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
+  #place(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, isCrowded = false): void {
     const shard = shardOfAll(this.#shards, keys, 'getMany');
-    this.#pipelines.of(shard).put(shard, call, keys, kind);
+    const pipeline = this.#pipelines.of(shard);
+    if (this.#shards.only === undefined) pipeline.silence.admit(shard.group, this.#parts.turn.now(), isCrowded);
+    pipeline.put(shard, call, keys, kind);
   }
 
   notHere(shard: Shard, reads: readonly LooseRead[]): void {

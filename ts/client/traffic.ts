@@ -1,4 +1,5 @@
 // What a client has on its way over one connection, for all groups together: the other side takes so much, however it is divided.
+import { EraftError } from '../base/errors.js';
 import { INFLIGHT_BYTES_MAX } from './send-window.js';
 
 export class Traffic {
@@ -55,5 +56,28 @@ export class Lane {
     this.bytes -= bytes;
     this.#traffic.frames--;
     this.#traffic.bytes -= bytes;
+  }
+}
+
+/** A group that has served nothing for so long may have lost its majority. */
+const SILENT_MS = 500;
+
+/** Since when calls wait for a group in vain. Those for a silent one leave half of the client's queue to other shards. */
+export class Silence {
+  #since = Number.POSITIVE_INFINITY;
+
+  /** A call for the group comes. @param isCrowded - half of the queue is taken. @throws ERAFT_OVERLOADED */
+  admit(group: number, now: number, isCrowded: boolean): void {
+    this.#since = Math.min(this.#since, now);
+    if (!isCrowded || now - this.#since < SILENT_MS) return;
+    throw new EraftError(
+      'ERAFT_OVERLOADED',
+      `shard ${group} does not answer, and many calls wait already. Call again later`,
+    );
+  }
+
+  /** It has served one. */
+  end(): void {
+    this.#since = Number.POSITIVE_INFINITY;
   }
 }

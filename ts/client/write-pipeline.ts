@@ -23,7 +23,7 @@ import type { PendingCalls } from './call.js';
 import { type Awaiting, type Channel, isAboutReplica } from './channel.js';
 import { SendWindow } from './send-window.js';
 import type { Shard } from './shards.js';
-import { Lane, type Traffic } from './traffic.js';
+import { Lane, Silence, type Traffic } from './traffic.js';
 import type { Turn } from './turn.js';
 import type { WriteCall } from './write-call.js';
 import { type Command, WriteIntake } from './write-intake.js';
@@ -59,6 +59,7 @@ const REGISTRATION_MS_MIN = 1_000;
 export class WritePipeline implements BatchOwner {
   /** The range by which calls were sorted to this group. */
   shard: Shard;
+  readonly silence = new Silence();
   readonly #parts: PipelineParts;
   readonly #owner: PipelineOwner;
   readonly #queue: WriteQueue;
@@ -206,6 +207,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   #onApplied(batch: WriteBatch, result: ResultReader): void {
+    this.silence.end();
     this.#forget(batch);
     if (result.status === BATCH_STATUS.forgotten) settleForgotten(batch, result, this.#parts.pending);
     else for (const call of settleApplied(batch, result, this.#parts.pending)) this.#again(batch, call);

@@ -68,7 +68,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     const isPlain = call.shape.deletion === undefined && !this.#holdsBack;
     if (only !== undefined && isPlain)
       this.#pipelines.of(only).put(call, commands); // nothing is to be looked for
-    else if (!this.#place(call, commands)) {
+    else if (!this.#place(call, commands, this.#isCrowded)) {
       this.#waiting.take(call, commands);
       this.#shards.ask();
     }
@@ -77,9 +77,10 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   }
 
   /** Gives a write to the group of its keys. @returns false when it has to wait. @throws EraftError */
-  #place(call: WriteCall, commands: readonly Command[]): boolean {
+  #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
     const { deletion } = call.shape;
     const shard = this.#shardOf(call, commands);
+    this.#pipelines.of(shard).silence.admit(shard.group, this.#parts.turn.now(), isCrowded);
     deletion?.enter(shard);
     const waits = this.#holdsBack && this.#isHeld(shard, call.order);
     if (!waits) this.#pipelines.of(shard).put(call, deletion === undefined ? commands : [deletion.commandIn(shard)]);
@@ -96,6 +97,14 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     if (commands.length === 1) return this.#shards.of(commands[0]?.key ?? '');
     const keys = commands.filter(({ kind }) => kind !== COMMAND.transact).map(({ key }) => key);
     return shardOfAll(this.#shards, keys, 'a transaction');
+  }
+
+  get #isCrowded(): boolean {
+    const { calls, bytes } = this.backlog;
+    return (
+      this.#shards.only === undefined &&
+      (2 * calls >= this.#limits.queueCommandsMax || 2 * bytes >= this.#limits.queueBytesMax)
+    );
   }
 
   /** False, but for moments: every write pays for the question. */

@@ -13,6 +13,8 @@ export interface ControllerPorts {
   readonly rows: Rows;
   /** The group that all nodes belong to; once there are several shards, it holds the cluster's own rows. */
   readonly first: number;
+  /** No split gives a node more. */
+  readonly shardsOfNodeMax: number;
   /** Has it been split ever? */
   readonly isSharded: () => boolean;
   /** Does this node lead it, and know all that was committed before? */
@@ -31,8 +33,6 @@ const AGAIN_MS = 1_000;
 const MOVES_MAX = 2;
 /** A move that takes longer, as one to a full disk does, holds up no others. */
 const SLOW_MS = 600_000;
-/** The state of all groups of a node stands at the beginning of each segment of its log. */
-const SHARDS_OF_NODE_MAX = 5_000;
 const WISHES_MAX = 256;
 
 interface Move {
@@ -283,12 +283,11 @@ export class Controller {
   /** @throws EraftError when one of its nodes cannot take another shard */
   #demandRoom({ nodes }: ShardFacts): void {
     const { shards } = this.#o.atlas;
-    if (shards.length < SHARDS_OF_NODE_MAX) return;
-    const full = nodes.find(
-      (node) => shards.filter((other) => other.nodes.includes(node)).length >= SHARDS_OF_NODE_MAX,
-    );
+    const { shardsOfNodeMax } = this.#o;
+    if (shards.length < shardsOfNodeMax) return;
+    const full = nodes.find((node) => shards.filter((other) => other.nodes.includes(node)).length >= shardsOfNodeMax);
     if (full === undefined) return;
-    const why = `node ${full} has ${SHARDS_OF_NODE_MAX} shards, and takes no more`;
+    const why = `node ${full} has ${shardsOfNodeMax} shards, and takes no more`;
     throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${why}. Add nodes first`);
   }
 

@@ -6,6 +6,9 @@ import type { KvContext } from './context.js';
 import type { Pending } from './pending.js';
 import { SystemRows } from './system-rows.js';
 
+const SHARDS_OF_NODE_MAX = 5_000;
+/** The state of all groups of a node stands at the beginning of each segment of its log, in an eighth of it at most. */
+const GROUP_STATE_BYTES = 512;
 const LATE = 'it was not done in time, and may still be done';
 const DISK = {
   full: 'is full. Make room',
@@ -25,13 +28,14 @@ export class PlacementDesk {
   readonly #controller: Controller;
   #leavers: readonly Leaver[] = [];
 
-  constructor(context: KvContext) {
+  constructor(context: KvContext, segmentBytes: number) {
     const { host, logger, machine, ask } = context;
     this.#context = context;
     this.#controller = new Controller({
       atlas: host.atlas,
       rows: new SystemRows(ask),
       first: host.group.id,
+      shardsOfNodeMax: Math.min(SHARDS_OF_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       isSharded: () => machine.place(host.group.id)?.system === true,
       leads: () => host.group.isCurrent,
       nodes: () => this.#nodes(),

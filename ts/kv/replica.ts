@@ -121,6 +121,7 @@ export class ReplicaNode {
         clientAddress,
         founders: storage.identity.founders,
         version: build.version,
+        segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
         viewsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
         viewIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
         inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,

@@ -11,7 +11,7 @@
 // and of all of them together:
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
-import type { OwnBytes } from '../base/bytes.js';
+import type { Bytes, OwnBytes } from '../base/bytes.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
@@ -52,6 +52,8 @@ export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'no
   readonly clientAddress: string;
   /** Of the data folder. */
   readonly founders: string;
+  /** Of its log. */
+  readonly segmentBytes: number;
   /** Pinned views that the storage holds at once. */
   readonly viewsMax: number;
   /** After which it lets go of one that nobody uses. */
@@ -127,7 +129,7 @@ export class KvService implements HostService<Pending> {
       else this.#router.takeDirectly(from);
     };
     this.#greetings = new Greetings(options, this.#context, welcomed, () => this.whyNoLeader);
-    this.#placement = new PlacementDesk(this.#context);
+    this.#placement = new PlacementDesk(this.#context, options.segmentBytes);
     this.#router = new Router({
       host: options.host,
       context: this.#context,
@@ -163,6 +165,12 @@ export class KvService implements HostService<Pending> {
       this.leader.id !== 0 ||
       this.#host.atlas.shards.some(({ group, leader }) => leader !== 0 && group !== this.#host.group.id)
     );
+  }
+
+  /** Is the shard of this key one of several, and without a leader? */
+  isLeaderless(key: Bytes): boolean {
+    const { atlas } = this.#host;
+    return atlas.shards.length > 1 && atlas.shardOf(Buffer.from(key).toString('latin1'))?.leader === 0;
   }
 
   /** Where clients reach the members: host:port,… */

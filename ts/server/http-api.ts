@@ -2,7 +2,7 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { FrontRequest, FrontResponse } from './front.js';
-import { type Exchange, type Handler, type Served, timeoutOf, VALUE_BYTES_MAX } from './http-exchange.js';
+import { demandPlace, type Exchange, type Handler, type Served, timeoutOf, VALUE_BYTES_MAX } from './http-exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH, keyRequest } from './http-key.js';
 import { changeNodes, listNodes } from './http-nodes.js';
 import { forbidden } from './http-origin.js';
@@ -136,8 +136,9 @@ export class HttpApi {
       throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);
     }
     if (places !== undefined) places.taken += 1;
+    const isCrowded = places !== undefined && 2 * places.taken > places.max;
     try {
-      return await handler({ request, body, response, served, unread: this.#unread, signal });
+      return await handler({ request, body, response, served, unread: this.#unread, signal, isCrowded });
     } finally {
       if (places !== undefined) places.taken -= 1;
     }
@@ -185,9 +186,11 @@ function notAllowed(method: string, { handlers }: Route): HttpProblem {
   return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', why, {}, { Allow: allow });
 }
 
-async function openSession({ request, served }: Exchange): Promise<Answer> {
+async function openSession(exchange: Exchange): Promise<Answer> {
+  const { request, served } = exchange;
   if (request.header('idempotency-key') !== '') throw badRequest('a session is opened without an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
+  demandPlace(exchange, query.bytes('key') ?? '');
   const session = await served.idempotent.register(query.bytes('key'), timeoutOf(query));
   return json(201, { session, idempotencyKey: `${session}-1` });
 }

@@ -1,4 +1,6 @@
 // One HTTP request on its way, and what every handler needs.
+import type { Bytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { Cluster } from '../client/cluster.js';
 import type { KeyValue } from '../client/key-value.js';
@@ -35,6 +37,8 @@ export interface Exchange {
   readonly unread: Unread;
   /** Aborted when the peer leaves. */
   readonly signal: AbortSignal;
+  /** More than half of the places for such requests are taken. */
+  readonly isCrowded: boolean;
 }
 
 /** undefined: the handler has sent the response itself. */
@@ -43,6 +47,15 @@ export type Handler = (exchange: Exchange) => Promise<Answer | undefined> | Answ
 /** The time that the client allows, `?timeout=` in ms. @throws ERAFT_BAD_REQUEST */
 export function timeoutOf(query: Query): number {
   return query.integer('timeout', 1, TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
+}
+
+/** Those that wait for a shard without a leader leave half of the places to other shards. @throws ERAFT_OVERLOADED */
+export function demandPlace({ isCrowded, served }: Exchange, key: Bytes): void {
+  if (!isCrowded || !served.service.isLeaderless(key)) return;
+  throw new EraftError(
+    'ERAFT_OVERLOADED',
+    'the shard of this key has no leader, and many requests wait already. Call again later',
+  );
 }
 
 /** The writer that the headers ask for: at a place in a session, or anew. @throws ERAFT_BAD_REQUEST */

@@ -1,7 +1,7 @@
 // GET, PUT, DELETE and POST on one key: /v1/kv/{percent-encoded key}, or /v1/kv?key={percent-encoded key}, which carries every key:
 // many clients take dots out of a path before they send it, also encoded ones.
 import type { Condition, Operation } from '../client/key-value.js';
-import { type Exchange, timeoutOf, writerOf } from './http-exchange.js';
+import { demandPlace, type Exchange, timeoutOf, writerOf } from './http-exchange.js';
 import { type Answer, HttpProblem, json } from './http-problem.js';
 import { badRequest, integerIn, percentDecode, Query, revisionOfTag } from './http-text.js';
 import { conditionFailed, type Write } from './http-writes.js';
@@ -23,14 +23,15 @@ export async function keyRequest(exchange: Exchange): Promise<Answer> {
   }
 }
 
-/** The key, and the other parameters. @throws ERAFT_BAD_REQUEST */
-function keyOf({ request }: Exchange, known: readonly string[]): { key: Uint8Array; query: Query } {
-  if (request.path !== KEY_QUERY_PATH) {
-    return { key: percentDecode(request.path.slice(KEY_PATH.length), 'key'), query: new Query(request.query, known) };
-  }
-  const query = new Query(request.query, ['key', ...known]);
-  const key = query.bytes('key');
+/** The key, and the other parameters. @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED */
+function keyOf(exchange: Exchange, known: readonly string[]): { key: Uint8Array; query: Query } {
+  const { request } = exchange;
+  const inPath =
+    request.path === KEY_QUERY_PATH ? undefined : percentDecode(request.path.slice(KEY_PATH.length), 'key');
+  const query = new Query(request.query, inPath === undefined ? ['key', ...known] : known);
+  const key = inPath ?? query.bytes('key');
   if (key === undefined) throw badRequest('parameter key is missing: /v1/kv?key=…, or /v1/kv/…');
+  demandPlace(exchange, key);
   return { key, query };
 }
 

@@ -1,6 +1,6 @@
 // GET /v1/scan: a range as NDJSON, one entry a line, page after page at the speed of the reader.
 import type { ScanOptions } from '../client/key-value.js';
-import { deliver, type Exchange, headAlone, timeoutOf } from './http-exchange.js';
+import { deliver, demandPlace, type Exchange, headAlone, timeoutOf } from './http-exchange.js';
 import { type Answer, answerOf } from './http-problem.js';
 import { Query } from './http-text.js';
 import { jsonEntry } from './http-writes.js';
@@ -31,6 +31,7 @@ export async function scan(exchange: Exchange): Promise<Answer | undefined> {
   const { request, response, served, signal } = exchange;
   const options = scanOptions(new Query(request.query, PARAMETERS));
   if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
+  demandPlace(exchange, options.gte ?? options.gt ?? options.prefix ?? '');
   let started = false;
   try {
     for await (const page of served.kv.scan({ ...options, signal }).pages()) {

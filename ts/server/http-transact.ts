@@ -1,8 +1,9 @@
 // POST /v1/transact: several operations, atomically, under conditions.
 
+import type { Bytes } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import type { Condition, Operation } from '../client/key-value.js';
-import { type Exchange, timeoutOf, writerOf } from './http-exchange.js';
+import { demandPlace, type Exchange, timeoutOf, writerOf } from './http-exchange.js';
 import { type Answer, json } from './http-problem.js';
 import { badRequest, bytesOfJson, Query } from './http-text.js';
 import { conditionFailed, type Write } from './http-writes.js';
@@ -13,9 +14,16 @@ export async function transact(exchange: Exchange): Promise<Answer> {
     throw badRequest('If-Match and If-None-Match belong to GET, PUT and DELETE; here, conditions stand in "when"');
   const writer = writerOf(exchange);
   const write = parseTransaction(exchange.body);
+  for (const operation of write.operations.slice(0, 1)) demandPlace(exchange, keyOf(operation)); // all are in one shard
   const outcome = await writer(write, { timeoutMs: timeoutOf(query), signal: exchange.signal });
   if (!outcome.ok) throw conditionFailed(409, outcome.failed);
   return json(200, { ok: true, revision: outcome.revision });
+}
+
+function keyOf(operation: Operation): Bytes {
+  if ('put' in operation) return operation.put;
+  if ('append' in operation) return operation.append;
+  return 'delete' in operation ? operation.delete : operation.increment;
 }
 
 /** @throws ERAFT_BAD_REQUEST, naming the place */

@@ -1,4 +1,5 @@
 // What the server needs of the replica that it serves: structural, so that a test can stand in for one.
+import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import type { MetricsSnapshot } from '../kv/metrics.js';
 import type { Requester } from '../kv/requester.js';
@@ -33,6 +34,8 @@ export interface ServedService {
   readonly isLed: boolean;
   /** Where clients reach the members: host:port,… */
   readonly endpoints: string;
+  /** Is the shard of this key one of several, and without a leader? */
+  isLeaderless(key: Bytes): boolean;
   handle(frame: Uint8Array, from: Requester): void;
   /** Somebody who was not ready for answers may be now. */
   resume(): void;

@@ -61,9 +61,25 @@ test('without a majority of the voters a node is ready while any shard is led, a
   await store.pass(5_000);
   const { service } = store.sim.node(4);
   assert.deepEqual([service.leader.id, service.isLed], [0, true]);
+  assert.deepEqual([service.isLeaderless('0'), service.isLeaderless('9')], [true, false]);
   const named = new RegExp(`shard ${first} has no leader: .*replica 1`);
   await assert.rejects(store.wait(store.text.get('0', { timeoutMs: 1_000 })), named);
   await store.crash(5, 6);
   await store.pass(5_000);
   assert.equal(service.isLed, false);
+});
+
+test('calls that wait for a shard without a majority leave room in the client for those to other shards', async () => {
+  await using store = await ShardedStore.open({ seed: 4504, nodes: 6 });
+  await halves(store);
+  const client = await store.connect({ queueCommandsMax: 64 });
+  await store.wait(client.put('9', 'the map'));
+  await store.crash(1, 2);
+  const refusals = new Set<string>();
+  for (let i = 0; i < 150; i++) {
+    for (const call of [client.put('0', 'x'), client.get('0')]) call.catch(({ message }) => refusals.add(message));
+    await store.wait(Promise.all([client.put('9', 'x'), client.get('9')]));
+    await store.pass(20);
+  }
+  assert.deepEqual([...refusals], ['shard 2 does not answer, and many calls wait already. Call again later']);
 });

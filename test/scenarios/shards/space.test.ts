@@ -32,3 +32,43 @@ test('Challenge1Delete: however often shards move, the nodes together hold each 
   }
   await ledger.check();
 });
+
+for (const away of [[], [3]]) {
+  test(`the log of a node keeps to its limit though each of its shards is far below it, and rests; away: [${away}]`, async () => {
+    const maxLogBytes = MiB;
+    const limits = { maxLogBytes, trailingLogBytes: 64 * KiB };
+    const storage = { segmentBytes: 256 * KiB, frameBytesMax: 64 * KiB, flushLogBytes: 16 * MiB };
+    await using store = await ShardedStore.open({
+      seed: 4602,
+      nodes: 3,
+      splits: '123456789',
+      options: { limits, storage },
+    });
+    await store.crash(...away);
+    for (const key of KEYS) {
+      for (let i = 0; i < 20; i++) await store.wait(store.client.put(key, new Uint8Array(VALUE_BYTES).fill(i)));
+      await store.pass(2_500);
+      const { logBytes } = store.sim.node(1).metrics();
+      assert.ok(logBytes <= 2 * maxLogBytes, `${logBytes} bytes of log after shard ${key}`);
+    }
+    await store.start(...away);
+    await store.crash(1);
+    for (const key of KEYS) assert.equal((await store.wait(store.client.get(key)))?.[0], 19);
+    assert.equal(
+      store.sim.node(3).metrics().snapshotsInstalled > 1,
+      away.length > 0,
+      'metrics count those of all shards',
+    );
+  });
+}
+
+test('a split is refused before the log has no room for another shard', async () => {
+  const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
+  await using store = await ShardedStore.open({
+    seed: 4603,
+    nodes: 3,
+    splits: 'abcdefghijklmno',
+    options: { storage },
+  });
+  await assert.rejects(store.wait(store.cluster.split('p')), /has 16 shards, and takes no more/);
+});
