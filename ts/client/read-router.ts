@@ -65,7 +65,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   #place(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, isCrowded = false): void {
     const shard = shardOfAll(this.#shards, keys, 'getMany');
     const pipeline = this.#pipelines.of(shard);
-    if (this.#shards.only === undefined) pipeline.silence.admit(shard.group, this.#parts.turn.now(), isCrowded);
+    if (this.#shards.only === undefined) pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
     pipeline.put(shard, call, keys, kind);
   }
 

@@ -67,8 +67,12 @@ export class Silence {
   #since = Number.POSITIVE_INFINITY;
 
   /** A call for the group comes. @param isCrowded - half of the queue is taken. @throws ERAFT_OVERLOADED */
-  admit(group: number, now: number, isCrowded: boolean): void {
-    this.#since = Math.min(this.#since, now);
+  admit(
+    { group, isQuiet }: { readonly group: number; readonly isQuiet: boolean },
+    now: number,
+    isCrowded: boolean,
+  ): void {
+    this.#since = isQuiet ? now : Math.min(this.#since, now);
     if (!isCrowded || now - this.#since < SILENT_MS) return;
     throw new EraftError(
       'ERAFT_OVERLOADED',

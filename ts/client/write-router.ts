@@ -80,10 +80,11 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
     const { deletion } = call.shape;
     const shard = this.#shardOf(call, commands);
-    this.#pipelines.of(shard).silence.admit(shard.group, this.#parts.turn.now(), isCrowded);
+    const pipeline = this.#pipelines.of(shard);
+    pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
     deletion?.enter(shard);
     const waits = this.#holdsBack && this.#isHeld(shard, call.order);
-    if (!waits) this.#pipelines.of(shard).put(call, deletion === undefined ? commands : [deletion.commandIn(shard)]);
+    if (!waits) pipeline.put(call, deletion === undefined ? commands : [deletion.commandIn(shard)]);
     if (deletion !== undefined && deletion.beyond !== EMPTY_RANGE) this.#deletions.set(call, deletion);
     else if (deletion !== undefined) this.#deletions.delete(call);
     return !waits;

@@ -18,6 +18,11 @@ const TOLD: Readonly<Record<'full' | 'stalled', string>> = {
   stalled: 'the disk does not answer: this replica cannot be the leader until it does',
 };
 
+/** Full or stalled. Only ticks find out that this is over, and only heartbeats tell the leader: so no group rests meanwhile. */
+export function isUnfit(health: Health): health is 'full' | 'stalled' {
+  return health === 'full' || health === 'stalled';
+}
+
 /** Tells the core of a group what its disk allows: whoever leads with a bad one holds everybody up. */
 export class DiskHealth<W> {
   readonly #group: Group<W>;
@@ -30,19 +35,23 @@ export class DiskHealth<W> {
     this.#options = options;
   }
 
+  get isUnfit(): boolean {
+    return isUnfit(this.#health);
+  }
+
   /** Once per turn: a disk that fills up matters to the very next write. */
   onProgress(diskFull: boolean): void {
-    if (diskFull && this.#health !== 'full' && this.#health !== 'stalled') this.judge(this.#options.clock.now(), true);
+    if (diskFull && !this.isUnfit) this.judge(this.#options.clock.now(), true);
   }
 
   /** Once per tick. @param diskFull - the storage takes no new entries */
   judge(now: number, diskFull: boolean): void {
     const health = this.#now(now, diskFull);
-    if (health === 'full' || health === 'stalled') this.#unfitAt = now;
+    if (isUnfit(health)) this.#unfitAt = now;
     if (health === this.#health) return;
     const { id: replica, logger } = this.#options;
     const pendingMs = Math.round(this.#group.unconfirmed.pendingMs(now));
-    if (health === 'full' || health === 'stalled') logger.warn(TOLD[health], { replica, pendingMs });
+    if (isUnfit(health)) logger.warn(TOLD[health], { replica, pendingMs });
     else if (health === 'doubtful') logger.info('the disk works again', { replica });
     this.#health = health;
     this.#group.node.setHealth(health);

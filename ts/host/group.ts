@@ -1,4 +1,3 @@
-import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, infoOf } from '../base/feature-level.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
@@ -7,30 +6,22 @@ import { nodeOf } from '../proto/replica-ids.js';
 import { malformed } from '../proto/table.js';
 import type { Append, Message, ReplicaId } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
-import type { Ready, SnapshotPoint } from '../raft/ready.js';
-import {
-  type GroupRecovery,
-  type LogStore,
-  RECORD_HEADER_BYTES,
-  RECORD_KINDS,
-  type StateMachine,
-} from '../storage/index.js';
+import type { Ready } from '../raft/ready.js';
+import { type GroupRecovery, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
 import { Applier } from './applier.js';
 import type { Changes } from './changes.js';
 import { CommitNews } from './commit-news.js';
-import { ConfRecords, type ConfRecordsOptions } from './conf-records.js';
-import type { Convoy } from './convoy.js';
+import { ConfRecords } from './conf-records.js';
+import type { GroupOptions } from './group-options.js';
 import { Inbound } from './inbound.js';
-import type { ReplicaLimits } from './options.js';
-import type { AppendSource, Outbox } from './outbox.js';
+import type { AppendSource } from './outbox.js';
 import { OwnRecords } from './own-records.js';
 import { type Gathered, Proposals } from './proposals.js';
 import { Records } from './records.js';
 import { recoveredNode } from './recovered-node.js';
 import type { SnapshotInfo } from './snapshot-files.js';
 import { Splits } from './splits.js';
-import { type Buffers, contiguous, recordBytes } from './stage.js';
-import type { Tide } from './tide.js';
+import { contiguous, recordBytes } from './stage.js';
 import { Unconfirmed } from './unconfirmed.js';
 import type { Circle } from './witnesses.js';
 
@@ -43,33 +34,6 @@ export interface GroupListener<W> {
   onRead(context: number, index: number): void;
   onReadLost(context: number): void;
   wantsResults(from: number, to: number): boolean;
-}
-
-export interface GroupOptions extends ConfRecordsOptions {
-  readonly id: number;
-  readonly log: LogStore;
-  readonly machine: StateMachine;
-  readonly outbox: Outbox;
-  readonly buffers: Buffers;
-  readonly clock: Clock;
-  readonly writeTide: Tide;
-  readonly newsTide: Tide;
-  readonly convoy: Convoy;
-  readonly limits: ReplicaLimits;
-  readonly tickMs: number;
-  readonly electionTicks: number;
-  /** false: this group may begin with nothing (`RaftConfig.needsState`). */
-  readonly needsState: boolean;
-  readonly heartbeatTicks: number;
-  readonly jitter: () => number;
-  /** Asks for a turn for this group. */
-  readonly wake: () => void;
-  /** Has the turn that is under way, or the next one, include it. */
-  readonly join: () => void;
-  /** The log no longer helps these followers. */
-  readonly onNeedSnapshot: (followers: readonly ReplicaId[]) => void;
-  /** State machine and log are to be replaced; `installed` is to be called then. */
-  readonly onInstall: (point: SnapshotPoint) => void;
 }
 
 /** Commands of so many bytes make a record that is worth its write, whatever the disk does. */

@@ -4,7 +4,7 @@ import type { GroupBirth, Progress } from '../storage/index.js';
 import { Census } from './census.js';
 import { Comparisons } from './comparisons.js';
 import type { Group } from './group.js';
-import type { Hosted, Shared } from './hosted.js';
+import type { Hosted, RecordCounts, Shared } from './hosted.js';
 import { Orders } from './orders.js';
 import { Residents } from './residents.js';
 import { Rest } from './rest.js';
@@ -45,6 +45,7 @@ export class Groups<W> {
   readonly #gathering = new Set<Hosted<W>>();
   /** Those that have not had their turn in this round of `#tidyResting`. */
   #untidy: Hosted<W>[] = [];
+  #recordsOfGone: RecordCounts = { committed: 0, applied: 0 };
   #births = 0;
   #service: HostService<W> | null = null;
 
@@ -90,6 +91,11 @@ export class Groups<W> {
 
   get all(): Iterable<Hosted<W>> {
     return this.#groups.values();
+  }
+
+  /** Of all groups that this process has had. */
+  get records(): RecordCounts {
+    return [...this.all].reduce(withRecordsOf, this.#recordsOfGone);
   }
 
   find(group: number): Hosted<W> | undefined {
@@ -147,7 +153,7 @@ export class Groups<W> {
       if (group.awaitsStorage || group.isBlocked) this.#awaiting.add(hosted);
       else this.#awaiting.delete(hosted);
       if (!group.proposals.isEmpty) this.#gathering.add(hosted);
-      if (group.node.leader === 0) this.rest.wake(hosted);
+      if (group.node.leader === 0 || hosted.isUnfit) this.rest.wake(hosted);
     }
     this.busy.clear();
   }
@@ -156,6 +162,7 @@ export class Groups<W> {
   tick(now: number, afterPause: boolean, progress: Progress, isAdmitted: boolean): void {
     const { awake } = this.rest;
     this.rest.look(now, (hosted) => hosted !== this.#o.first);
+    this.#o.laggards.count(awake);
     for (const hosted of awake) {
       hosted.tick(now, afterPause, progress, isAdmitted);
       this.busy.add(hosted);
@@ -164,6 +171,24 @@ export class Groups<W> {
     this.residents.sweep(awake);
     this.census.measure(now, awake);
     this.comparisons.look(now);
+  }
+
+  /** See `Host.compact`. One shard that fails keeps no other from it. */
+  async compact(): ReturnType<Hosted<W>['compact']> {
+    const made = await this.#o.first.compact();
+    let { bytes } = made;
+    let failure: unknown;
+    for (const hosted of [...this.all]) {
+      const { group } = hosted;
+      if (hosted === this.#o.first || group.isStopped || group.applier.applied === 0) continue;
+      try {
+        bytes += (await hosted.compact()).bytes;
+      } catch (error) {
+        if (this.find(group.id) === hosted) failure ??= error;
+      }
+    }
+    if (failure !== undefined) throw failure;
+    return { ...made, bytes };
   }
 
   stop(): void {
@@ -204,8 +229,13 @@ export class Groups<W> {
   #onGone(hosted: Hosted<W>): void {
     for (const set of [this.busy, this.#awaiting, this.#gathering]) set.delete(hosted);
     this.#groups.delete(hosted.group.id);
+    this.#recordsOfGone = withRecordsOf(this.#recordsOfGone, hosted);
     this.rest.forget(hosted);
     this.census.onGone(hosted.group.id);
     this.#service?.onGone(hosted.group);
   }
+}
+
+function withRecordsOf<W>(sum: RecordCounts, { records }: Hosted<W>): RecordCounts {
+  return { committed: sum.committed + records.committed, applied: sum.applied + records.applied };
 }

@@ -29,7 +29,8 @@ import type { Changes } from './changes.js';
 import { Convoy } from './convoy.js';
 import type { Group } from './group.js';
 import { Groups } from './groups.js';
-import { Hosted, type Shared } from './hosted.js';
+import { Hosted, type RecordCounts, type Shared } from './hosted.js';
+import { Laggards } from './laggards.js';
 import { LogTotal } from './log-keeping.js';
 import type { Membership, Standing } from './membership.js';
 import { newGroup } from './new-group.js';
@@ -101,6 +102,7 @@ export class Host<W> {
       newsTide: new Tide(clock),
       convoy: new Convoy(),
       logTotal: new LogTotal(),
+      laggards: new Laggards(limits.appendBytesMax),
       traffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.book.factsOf(node).levelMax : 0),
       touch: (hosted) => this.#groups.touch(hosted),
@@ -171,6 +173,15 @@ export class Host<W> {
     return this.#groups.rest.count;
   }
 
+  get records(): RecordCounts {
+    return this.#groups.records;
+  }
+
+  /** The `problem`; else how far a snapshot of a shard is. */
+  get remark(): string {
+    return this.problem || ([...this.#groups.rest.awake].find(({ remark }) => remark !== '')?.remark ?? '');
+  }
+
   get changes(): Changes {
     return this.#first.changes;
   }
@@ -204,7 +215,7 @@ export class Host<W> {
   /** Why this replica does not take part, or what else its operator should know; '' = nothing. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
-    return this.#admission.remark || this.#groups.residents.problem || this.snapshots.receiver.remark;
+    return this.#admission.remark || this.#groups.residents.problem || this.#first.remark;
   }
 
   get logDamaged(): boolean {
@@ -269,15 +280,8 @@ export class Host<W> {
    *
    * @throws EraftError (rejects) what was in the way
    */
-  async compact(): ReturnType<Hosted<W>['compact']> {
-    const made = await this.#first.compact();
-    let { bytes } = made;
-    for (const hosted of [...this.#groups.all]) {
-      const { id, applier } = hosted.group;
-      const isThere = this.#groups.find(id) === hosted && applier.applied > 0;
-      if (hosted !== this.#first && isThere) bytes += (await hosted.compact()).bytes;
-    }
-    return { ...made, bytes };
+  compact(): ReturnType<Hosted<W>['compact']> {
+    return this.#groups.compact();
   }
 
   // ---- one turn

@@ -4,8 +4,9 @@ import type { GroupRecovery, Progress } from '../storage/index.js';
 import { Changes } from './changes.js';
 import type { Members } from './conf-records.js';
 import type { Convoy } from './convoy.js';
-import { DiskHealth } from './disk-health.js';
+import { DiskHealth, isUnfit } from './disk-health.js';
 import { Group } from './group.js';
+import type { Laggards } from './laggards.js';
 import { LogCutter } from './log-cutter.js';
 import type { LogTotal } from './log-keeping.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
@@ -29,6 +30,7 @@ export interface Shared<W> extends HostOptions {
   readonly writeTide: Tide;
   readonly newsTide: Tide;
   readonly convoy: Convoy;
+  readonly laggards: Laggards;
   readonly logTotal: LogTotal;
   readonly traffic: SnapshotTraffic;
   /** The highest feature level that another node understands; 0: it is away. */
@@ -55,6 +57,11 @@ export interface Beginning {
   readonly onNoted: (index: number, conf: Uint8Array) => void;
 }
 
+export interface RecordCounts {
+  readonly committed: number;
+  readonly applied: number;
+}
+
 const NOTHING_KEPT = { keepsLogFrom: Number.POSITIVE_INFINITY, logTimes: 1 } as const;
 
 /** One group on this node: its Raft, and what a host does for it besides. */
@@ -68,6 +75,7 @@ export class Hosted<W> {
   readonly #cutter: LogCutter<W>;
   readonly #health: DiskHealth<W>;
   readonly #terms: TermGuard;
+  readonly #recordsBefore: RecordCounts;
   #wantsResults: GroupListener<W>['wantsResults'] = () => false;
   #seen = { role: '', term: 0, leader: 0 };
 
@@ -101,6 +109,7 @@ export class Hosted<W> {
         writeTide: shared.writeTide,
         newsTide: shared.newsTide,
         convoy: shared.convoy,
+        catchUpGroups: shared.laggards.groupsOf,
         heartbeatTicks: TICKS_PER_HEARTBEAT,
         jitter: () => Math.min(electionTicks - 1, Math.floor(random() * electionTicks)),
         onNeedSnapshot: (followers) => {
@@ -127,6 +136,7 @@ export class Hosted<W> {
         },
       });
     this.#cutter = new LogCutter(this.group, shared, () => this.#snapshots ?? NOTHING_KEPT);
+    this.#recordsBefore = { committed: this.group.node.commit, applied: recovery.appliedIndex };
     this.#health = new DiskHealth(this.group, shared);
     this.#terms = new TermGuard(clock, () => this.group.node.term);
   }
@@ -171,12 +181,32 @@ export class Hosted<W> {
     if (applier.run(this.#wantsResults)) node.onApplied(applier.applied);
   }
 
+  /** See `isUnfit` in disk-health.ts. */
+  get isUnfit(): boolean {
+    return this.#health.isUnfit;
+  }
+
+  /** Since it has come to this process. */
+  get records(): RecordCounts {
+    const { node, applier } = this.group;
+    return {
+      committed: node.commit - this.#recordsBefore.committed,
+      applied: applier.applied - this.#recordsBefore.applied,
+    };
+  }
+
+  /** How far a snapshot is that it gets, for the operator; '': it gets none. */
+  get remark(): string {
+    const remark = this.#snapshots?.receiver.remark ?? '';
+    return remark === '' || this.group.id === this.#shared.group ? remark : `shard ${this.group.id}: ${remark}`;
+  }
+
   /** Is all that its log holds committed, applied and on this disk, with nothing on its way? */
   get holdsAll(): boolean {
     const { node, applier, unconfirmed, proposals } = this.group;
     const { lastIndex, commit, durableIndex } = node;
     const isDone = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
-    return isDone && unconfirmed.isEmpty && proposals.isEmpty && !node.hasReady();
+    return isDone && unconfirmed.isEmpty && proposals.isEmpty && !node.hasReady() && !this.isUnfit;
   }
 
   /** Does this replica lead a group that has nothing to do, and whose members that can be reached have all of its log? */
@@ -187,7 +217,9 @@ export class Hosted<W> {
     const { network } = this.#shared;
     const { id, conf, lastIndex } = node;
     const lacks = (member: ReplicaId): boolean =>
-      member !== id && !node.isHeldBy(member, lastIndex) && network.connected(nodeOf(member));
+      member !== id &&
+      (!node.isHeldBy(member, lastIndex) || isUnfit(node.healthOf(member))) &&
+      network.connected(nodeOf(member));
     return !conf.electors.some(lacks) && !conf.learners.some(lacks);
   }
 

@@ -72,6 +72,7 @@ export class PeerEvents<W> implements NetworkHost {
     logger.info(connected ? 'peer connected' : 'peer disconnected', { replica, peer: node });
     groups.rest.onConnected(node); // first: whoever hears that its leader is gone forgets who that was
     if (connected) {
+      this.#o.laggards.count(groups.rest.awake);
       groups.atlas.onFound(node);
       groups.comparisons.onConnected(node);
     } else {

@@ -2,7 +2,7 @@ import type { ConfState } from '../raft/configuration.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { SnapshotPoint } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
-import type { GroupOptions } from './group.js';
+import type { GroupOptions } from './group-options.js';
 import { recordBytes } from './stage.js';
 
 /** The core of a group, as log and state machine have been found. @param confs - of the log, with their indexes */
@@ -24,6 +24,7 @@ export function recoveredNode(
       uncommittedBytesMax: limits.uncommittedBytesMax,
       catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
+      catchUpGroups: options.catchUpGroups,
       needsState: options.needsState,
       blankBytes: recordBytes(membership.drawn.length),
     },

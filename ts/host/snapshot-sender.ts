@@ -106,6 +106,12 @@ export class SnapshotSender {
     this.#o.logger.info('a replica is new, or too far behind for the log: sending it a snapshot', this.#facts(to));
   }
 
+  /** The group has gone, and its files with it: its streams are free for others. */
+  stop(): void {
+    for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
+    this.#transfers.clear();
+  }
+
   /** The connection with that node has ended. */
   onDisconnected(node: number): void {
     for (const transfer of this.#transfers.values()) {

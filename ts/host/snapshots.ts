@@ -94,13 +94,12 @@ export class Snapshots {
   }
 
   /** @param latest - null when the storage cannot be asked any more */
-  counts(latest: SnapshotInfo | null): SnapshotCounts {
+  counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
     const { traffic } = this.#o;
     return {
       snapshotIndex: latest?.index ?? 0,
       snapshotBytes: latest?.bytes ?? 0,
       snapshotStreams: traffic.streams,
-      snapshotInstalling: this.#o.node.installing ? 1 : 0,
       snapshotsMade: traffic.made,
       snapshotsSent: traffic.sent,
       snapshotsInstalled: traffic.installed,
@@ -165,6 +164,7 @@ export class Snapshots {
   /** No stream begins or goes on: what is under way only hears that its answers do not come. */
   stop(): void {
     this.#stopped = true;
+    this.sender.stop();
   }
 
   #begin(point: SnapshotPoint): void {

@@ -41,8 +41,6 @@ export class ReplicaNode {
   readonly #network: Network;
   readonly #clock: Clock;
   readonly #counters: Counters;
-  readonly #firstCommit: number;
-  readonly #firstApplied: number;
   #closing: Promise<void> | null = null;
   /** Of calls that wait until this replica is ready. */
   readonly #waiting = new Set<(error: EraftError | null) => void>();
@@ -56,8 +54,6 @@ export class ReplicaNode {
     this.#network = parts.network;
     this.#clock = parts.clock;
     this.#counters = parts.counters;
-    this.#firstCommit = parts.host.group.node.commit;
-    this.#firstApplied = parts.host.group.applier.applied;
     let known: LeaderHint = parts.service.leader;
     parts.service.onLeaderChange((leader) => {
       if (leader === known) return;
@@ -143,7 +139,7 @@ export class ReplicaNode {
   }
 
   /**
-   * Resolves when the cluster has formed and a leader is known.
+   * Resolves when the cluster has formed and a leader is known: that of the cluster, or of any shard.
    *
    * @param timeoutMs - default: as long as it takes
    * @throws EraftError (rejects) ERAFT_UNAVAILABLE, ERAFT_FAILED, ERAFT_CLOSED
@@ -164,9 +160,9 @@ export class ReplicaNode {
         settle(new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${this.service.whyNoLeader}`));
       const timer = timeoutMs === undefined ? null : this.#clock.after(timeoutMs, late);
       const look = (): void => {
-        if (this.service.leader.id !== 0 && this.clusterId !== '') settle(null);
+        if (this.service.isLed && this.clusterId !== '') settle(null);
       };
-      const stopListening = this.service.onLeaderChange(look);
+      const stopListening = this.service.onLeaders(look);
       this.events.once('failed', settle);
       this.#waiting.add(settle);
       if (this.#host.failure !== null) settle(this.#host.failure);
@@ -176,6 +172,7 @@ export class ReplicaNode {
   }
 
   metrics(): MetricsSnapshot {
+    const { records, groups } = this.#host;
     const { node, applier } = this.#host.group;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#host.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
@@ -196,8 +193,8 @@ export class ReplicaNode {
       logDamaged: this.#host.logDamaged ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       ...counts,
-      committedRecords: node.commit - this.#firstCommit,
-      appliedRecords: applier.applied - this.#firstApplied,
+      committedRecords: records.committed,
+      appliedRecords: records.applied,
       rejected: { ...rejected },
       ...this.service.gauges,
       commitSeconds: commitSeconds.snapshot(),
@@ -206,6 +203,7 @@ export class ReplicaNode {
         .counters()
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#host.snapshots.counts(down ? null : this.#host.snapshots.latest),
+      snapshotInstalling: groups.some((group) => group.node.installing) ? 1 : 0,
       storage: down ? undefined : this.#storage.stats(),
     };
   }

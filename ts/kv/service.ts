@@ -88,6 +88,7 @@ export class KvService implements HostService<Pending> {
   readonly #router: Router;
   readonly #placement: PlacementDesk;
   readonly #leaders: Leaders;
+  readonly #atTick = new Set<() => void>();
   #closed = false;
 
   constructor(options: KvServiceOptions) {
@@ -181,6 +182,16 @@ export class KvService implements HostService<Pending> {
   /** Calls `listener` when another one leads, and when clients reach members elsewhere. Returns how to stop that. */
   onLeaderChange(listener: LeaderListener): () => void {
     return this.#hints.listen(listener);
+  }
+
+  /** Calls `listener` whenever `isLed` may have changed. Returns how to stop that. */
+  onLeaders(listener: () => void): () => void {
+    const stop = this.#hints.listen(listener);
+    this.#atTick.add(listener); // those of shards
+    return () => {
+      stop();
+      this.#atTick.delete(listener);
+    };
   }
 
   /** The bytes of a backup, with every write that was answered before. @param goOn - asked before each attempt while there is no leader */
@@ -297,6 +308,7 @@ export class KvService implements HostService<Pending> {
       );
       if (code !== null) this.#options.counters.reject(code);
     });
+    for (const listener of this.#atTick) listener();
     this.#forwards.tick();
     this.#greetings.sweep();
     this.#router.sweepViews();

@@ -52,7 +52,8 @@ export class StatusBoard {
     const { node, applier } = host.group;
     const { logBytes, storeBytes, diskFull } = host.progress;
     const snapshot = this.#down ? null : host.snapshots.latest;
-    const problem = host.problem === '' ? {} : { problem: host.problem };
+    const { remark } = host;
+    const problem = remark === '' ? {} : { problem: remark };
     return {
       id: replica,
       address: clientAddress,
@@ -70,7 +71,7 @@ export class StatusBoard {
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: node.installing,
+      installing: host.groups.some((group) => group.node.installing),
       diskFull,
       ...(this.#down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(host, machine)),
       uid: host.membership.uid,

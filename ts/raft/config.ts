@@ -23,6 +23,8 @@ export interface RaftConfig {
   readonly catchUpBytesMax: number;
   /** Log bytes per tick by which a member far behind gains on the end of the log, as long as a majority does without it. */
   readonly catchUpBytesPerTick: number;
+  /** So many groups share that pace, as the host of this member is behind in all of them. Default 1. */
+  readonly catchUpGroups?: (member: ReplicaId) => number;
   /** Record size of a new leader's blank entry. */
   readonly blankBytes: number;
   /** This log began behind a state that others have: whoever has neither it nor an entry cannot lead. Default false. */

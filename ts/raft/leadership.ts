@@ -106,7 +106,7 @@ export class Leadership {
       voters.includes(f.id) &&
       f.state === 'replicate' &&
       f.reachable &&
-      !this.#pace.isFarBehind(f.match);
+      !this.#pace.lacksMuch(f, f.match);
     const to = this.#transfer.choose(this.#followers, worst, mayTakeOver);
     if (to === 0) return false;
     this.#transfer.begin(to, health === 'stalled');

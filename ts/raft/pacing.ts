@@ -6,8 +6,11 @@ import type { RaftLog } from './raft-log.js';
 
 /** Appends that a follower may lack and still count as one that keeps up. */
 const KEEPS_UP_APPENDS = 4;
-/** Of a whole append: what is sent at once to a follower far behind. */
-const PACED_PART = 1 / 8;
+
+/** What is sent at once to a follower far behind. */
+export function pacedBytesOf(appendBytesMax: number): number {
+  return Math.ceil(appendBytesMax / 8);
+}
 
 /**
  * How fast a follower that lacks much is sent it. Its disk, its processor and the network are those that serve clients, so
@@ -21,13 +24,12 @@ export class Pace {
   readonly #log: RaftLog;
   readonly #followers: Followers;
   #grown = 0; // the log, since the last tick
-  #leak: number; // of the tick that runs
+  #grownBefore = 0; // in the tick before that
 
   constructor(config: RaftConfig, log: RaftLog, followers: Followers) {
     this.#config = config;
     this.#log = log;
     this.#followers = followers;
-    this.#leak = config.catchUpBytesPerTick;
   }
 
   grew(bytes: number): void {
@@ -36,12 +38,12 @@ export class Pace {
 
   /** A tick has passed. True: somebody may be sent what was held back for the last one's sake. */
   tick(): boolean {
-    this.#leak = this.#config.catchUpBytesPerTick + this.#grown;
+    this.#grownBefore = this.#grown;
     this.#grown = 0;
     let any = false;
     for (const follower of this.#followers) {
       if (follower.pacedBytes === 0) continue;
-      follower.pacedBytes = Math.max(0, follower.pacedBytes - this.#leak);
+      follower.pacedBytes = Math.max(0, follower.pacedBytes - this.#leakOf(follower));
       any = true;
     }
     return any;
@@ -53,13 +55,13 @@ export class Pace {
     if (!this.#isPaced(follower)) return appendBytesMax;
     const { nudged, inflights, pacedBytes } = follower;
     // One that finds out whether others got lost may leave.
-    const mayLeave = nudged || (inflights.count === 0 && pacedBytes < this.#leak);
-    return mayLeave ? Math.ceil(appendBytesMax * PACED_PART) : 0;
+    const mayLeave = nudged || (inflights.count === 0 && pacedBytes < this.#leakOf(follower));
+    return mayLeave ? pacedBytesOf(appendBytesMax) : 0;
   }
 
   /** An append of so many bytes behind `index` leaves. */
   sent(follower: Progress, index: number, bytes: number): void {
-    if (this.isFarBehind(index)) follower.pacedBytes += bytes;
+    if (this.lacksMuch(follower, index)) follower.pacedBytes += bytes;
   }
 
   /** Does somebody whose log ends there lack much, rather than what is on its way? */
@@ -68,16 +70,33 @@ export class Pace {
     return index < this.#log.compacted || this.#log.bytesBetween(index, this.#log.last) > lagMax;
   }
 
+  #groupsOf({ id }: Progress): number {
+    return this.#config.catchUpGroups?.(id) ?? 1;
+  }
+
+  #leakOf(follower: Progress): number {
+    return Math.ceil(this.#config.catchUpBytesPerTick / this.#groupsOf(follower)) + this.#grownBefore;
+  }
+
+  /** A little of many groups is much, too. Only what is committed counts for that: who keeps up has been sent all of it. */
+  lacksMuch(follower: Progress, index: number): boolean {
+    if (this.isFarBehind(index)) return true;
+    if (index >= this.#log.commit) return false;
+    const { appendBytesMax } = this.#config;
+    const share = (KEEPS_UP_APPENDS * appendBytesMax) / this.#groupsOf(follower);
+    return this.#log.bytesBetween(index, this.#log.commit) > Math.max(share, pacedBytesOf(appendBytesMax));
+  }
+
   /**
    * Is the follower sent what it lacks at a pace, a little at a time? When it is far behind; never when its acknowledgements
    * are waited for: without it, a majority is heard of and keeps up.
    */
   #isPaced(follower: Progress): boolean {
-    if (!this.isFarBehind(follower.next - 1)) return false;
+    if (!this.lacksMuch(follower, follower.next - 1)) return false;
     const keepsUp = (voter: ReplicaId): boolean => {
       const other = this.#followers.get(voter);
       if (other === undefined) return voter === this.#config.id;
-      return other !== follower && other.reachable && !this.isFarBehind(other.match);
+      return other !== follower && other.reachable && !this.lacksMuch(other, other.match);
     };
     return this.#log.confs.current.verdict(keepsUp) === 'won';
   }

@@ -59,6 +59,10 @@ test('without a majority of the voters a node is ready while any shard is led, a
   const [first] = await halves(store);
   await store.crash(1, 2, 3);
   await store.pass(5_000);
+  await store.crash(4);
+  await store.start(4);
+  await store.wait(store.sim.node(4).ready(5_000));
+  await store.pass(3_000);
   const { service } = store.sim.node(4);
   assert.deepEqual([service.leader.id, service.isLed], [0, true]);
   assert.deepEqual([service.isLeaderless('0'), service.isLeaderless('9')], [true, false]);

@@ -234,6 +234,8 @@ fn work(core: &Core, flush: bool) {
     };
     truncate(core);
     core.store.expire_views(core.clock.ms());
+    let flushed = |group| core.store.flushed(group);
+    core.snapshots.expire(core.clock.ms(), &flushed);
     let _ = core.store.clear_left(); // what cannot go now is tried again
     core.store.pace_compactions();
     core.upkeep

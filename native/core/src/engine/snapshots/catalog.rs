@@ -11,6 +11,9 @@ use crate::snapshot::{Header, Place, Reader, SnapshotError, SnapshotId, snapshot
 use crate::store::Scope;
 use crate::sys::FileSystem;
 
+/// A snapshot that nobody holds stays so long, for the next follower that needs one.
+const IDLE_MS: u64 = 60_000;
+
 /// What is told of a complete snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotInfo {
@@ -41,6 +44,8 @@ pub(crate) struct Catalog {
 struct Entry {
     reader: Arc<Reader>,
     holds: u32,
+    /// When it was first found that nobody holds it, on the engine's clock; ms.
+    idle_since: Option<u64>,
 }
 
 impl Catalog {
@@ -92,7 +97,11 @@ impl Catalog {
         self.entries
             .retain(|entry| entry.reader.path() != reader.path() || entry.holds > 0);
         let reader = Arc::new(reader);
-        self.entries.push(Entry { reader, holds: 0 });
+        self.entries.push(Entry {
+            reader,
+            holds: 0,
+            idle_since: None,
+        });
         self.prune();
     }
 
@@ -117,6 +126,7 @@ impl Catalog {
     pub fn release(&mut self, id: &SnapshotId) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.is(id)) {
             entry.holds = entry.holds.saturating_sub(1);
+            entry.idle_since = None;
         }
         self.prune();
     }
@@ -144,6 +154,22 @@ impl Catalog {
             let entry = &self.entries[at];
             let header = entry.reader.header();
             if header.index < compacted(header.group) && entry.holds == 0 {
+                self.drop_entry(at);
+            }
+        }
+        self.entries.len() < before
+    }
+
+    /// The log of a group that rests never outruns its snapshot. So one goes, too, when nobody has needed it for a while, and the
+    /// store has `flushed` all that it says. False: there is none.
+    pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
+        let before = self.entries.len();
+        for at in (0..before).rev() {
+            let entry = &mut self.entries[at];
+            let is_idle =
+                entry.holds == 0 && now_ms >= *entry.idle_since.get_or_insert(now_ms) + IDLE_MS;
+            let header = entry.reader.header();
+            if is_idle && header.index <= flushed(header.group) {
                 self.drop_entry(at);
             }
         }

@@ -147,6 +147,14 @@ impl Snapshots {
         }
     }
 
+    /// See `Catalog::drop_idle`.
+    pub fn expire(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
+        if self.catalog.lock().drop_idle(now_ms, flushed) {
+            self.jobs.lock().push_back(Job::Tidy);
+            self.wake.notify_all();
+        }
+    }
+
     /// The view that this stream reads from is let go.
     pub fn end_stream(&self, stream: u32) {
         self.jobs.lock().push_back(Job::EndStream(stream));
