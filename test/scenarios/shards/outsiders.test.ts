@@ -79,6 +79,7 @@ test('a replica that fails answers everything that waits', async () => {
 test('who is asked by mistake names the leader of the shard, not that of another one', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 5, splits: '369' });
   const { sim } = store;
+  await store.pass(2_000); // until leaders are spread
   const leaderOf = (group: number): number => sim.process(1).host?.atlas.find(group)?.leader ?? 0;
   const place = (await placesIn(store)).find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(place !== undefined);
