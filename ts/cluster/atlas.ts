@@ -4,7 +4,7 @@ import type { ShardMap } from '../proto/shard-map.js';
 import { Digest } from './digest.js';
 import { joined } from './known-facts.js';
 
-/** The group of the first shard, once the first group has none any more. */
+/** The group of the first shard, once the first group has no keys of users any more: the only one that is ever split off that. */
 export const FIRST_SHARD = 2;
 
 /**

@@ -3,9 +3,6 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Storage } from '../storage/index.js';
 import type { Hosted } from './hosted.js';
 
-/** The group of the first shard, once the first group has no keys of users any more: the only one that is ever split off that. */
-export const FIRST_SHARD = 2;
-
 export interface BeginningsOptions<W> {
   readonly storage: Storage;
   readonly id: number;

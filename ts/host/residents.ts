@@ -1,9 +1,10 @@
+import { FIRST_SHARD } from '../cluster/atlas.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../proto/group-conf.js';
 import type { GroupWord } from '../proto/group-words.js';
 import { countOf, nodeOf, replicaOn } from '../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../raft/messages.js';
 import type { GroupBirth, GroupRecovery } from '../storage/index.js';
-import { Beginnings, FIRST_SHARD } from './beginnings.js';
+import { Beginnings } from './beginnings.js';
 import { EarlyMessages } from './early-messages.js';
 import { Hosted, type Shared } from './hosted.js';
 import { Lost } from './lost.js';

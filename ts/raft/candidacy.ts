@@ -85,7 +85,19 @@ export class Candidacy {
 
   get mayStand(): boolean {
     if (this.#config.needsState === true && this.#log.last === 0) return false;
-    return this.health !== 'stalled' && this.allowed && this.#log.confs.current.decides(this.#config.id);
+    return this.health !== 'stalled' && this.allowed && this.#mayBeNeeded;
+  }
+
+  // SAFETY: a voter that is leaving stands for election, until it knows that the record without it is committed (thesis §4.2.2).
+  // Claim:   a change of members never leaves a group in which nobody can win.
+  // Why:     that record may have reached only those who leave. The others are still joint and need their votes, but do not get them,
+  //          as their logs are shorter. So one of those who leave has to lead, commit the record, and hand over.
+  // Rests:   it is elected by the configuration in force, in which its own vote does not count.
+  // Checked: transcripts/members-leavers-know-more.txt
+  get #mayBeNeeded(): boolean {
+    const { confs, commit } = this.#log;
+    const { id } = this.#config;
+    return confs.current.decides(id) || (confs.index > commit && confs.at(confs.index - 1).decides(id));
   }
 
   /** Asks everybody else, and forgets what was answered before. */
