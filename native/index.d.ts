@@ -102,6 +102,8 @@ export declare class Engine {
   place(group: number): EnginePlace | null
   /** Groups that splits have made since the opening, each told once. Allocates. */
   births(): Array<EngineBirth>
+  /** Has a split that `place` may have shown made a group that `births` has not told yet? */
+  isBirthDue(): boolean
   /**
    * This node's replica of the group is gone for ever, and all with lower ids. An answer without bytes comes under `tag` when that is
    * durable.

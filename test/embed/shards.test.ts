@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
 import { freePort } from '../cluster/ports.js';
 import { withFolder } from './folder.js';
+import { Trio } from './trio.js';
 
 test('a store alone is split; its shards say which keys they have', { timeout: 60_000 }, () =>
   withFolder(async (dir) => {
@@ -69,5 +70,20 @@ test('a change that nobody waits for any more may still be made, and says so', {
     const closed = fate(cluster.release(2));
     await store.close({ timeoutMs: 1 });
     assert.deepEqual(await closed, ['ERAFT_CLOSED', 'unknown']);
+  }),
+);
+
+test('a node that lags behind many quick splits loses none of its shards', { timeout: 120_000 }, () =>
+  withFolder(async (dir) => {
+    const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+    await using trio = new Trio(dir, { 1: await address(), 2: await address(), 3: await address() });
+    await trio.open(1, 2, 3);
+    for (let key = 100; key < 200; key++) {
+      const { shards } = await trio.store(1).cluster.split(`${key}`, { timeoutMs: 60_000 });
+      assert.deepEqual(
+        shards.filter(({ nodes }) => nodes.length < 3),
+        [],
+      );
+    }
   }),
 );

@@ -59,6 +59,10 @@ export class WatchedStorage implements Storage {
     return births;
   }
 
+  isBirthDue(): boolean {
+    return this.#inner.isBirthDue();
+  }
+
   remove(group: number, replica: number, tag: number): void {
     this.#holdings.leaving(group);
     this.#awaited.set(tag, (status) => {

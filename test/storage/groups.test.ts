@@ -51,9 +51,11 @@ test('a group splits, the new one is told and placed, and goes again', async (t)
   assert.equal(held.storage.poll().births, 0);
   await split(held, { group: 2, key: bytes('m'), conf: CONF });
   assert.equal(held.storage.poll().births, 1);
+  assert.ok(held.storage.isBirthDue());
   const [birth] = held.storage.births();
   assert.deepEqual(birth, { group: 2, parent: GROUP, index: 2, term: 1, time: 5, revision: 2, conf: CONF });
   assert.deepEqual(held.storage.births(), []);
+  assert.ok(!held.storage.isBirthDue());
 
   const { machine } = held.storage;
   const place = machine.place(GROUP);

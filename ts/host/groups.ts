@@ -72,7 +72,6 @@ export class Groups<W> {
       ...options,
       words: this.words,
       find: (group) => this.#groups.get(group),
-      isBirthDue: () => storage.poll().births !== this.#births,
       holdersOf: (group) => this.atlas.holdersOf(group),
       onCome: (hosted) => this.#onCome(hosted),
       onGone: (hosted) => this.#onGone(hosted),

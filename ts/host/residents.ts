@@ -19,8 +19,6 @@ export interface ResidentsOptions<W> extends Shared<W> {
   readonly find: (group: number) => Hosted<W> | undefined;
   /** May the first group's replica here have forgotten something? */
   readonly isRepairing: () => boolean;
-  /** Have splits made groups here that nobody was told of yet? */
-  readonly isBirthDue: () => boolean;
   /** Nodes that have a replica of the group, as far as is known. */
   readonly holdersOf: (group: number) => readonly number[];
   /** A group is here from now on, or is not any more. */
@@ -244,9 +242,10 @@ export class Residents<W> {
       return;
     }
     const { machine, log } = this.#o.storage;
-    if (this.#o.isBirthDue()) return; // one of them may be the one that this group comes from. Whoever calls says so again
     const first = Buffer.from(start, 'latin1');
     if (this.#beginnings.isToCome(group, first, this.#starts())) return;
+    // Asked after the ranges, as another thread may split one of them meanwhile: this group may come from the new part.
+    if (this.#o.storage.isBirthDue()) return;
     if (machine.place(group) !== null) return; // a split has just made it, and the next turn tells of its birth
     const members = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isBuried = replica <= (this.#removed.get(group) ?? 0);

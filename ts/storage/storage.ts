@@ -87,6 +87,8 @@ export interface Storage {
    * their logs, which may still be on its way to the disk.
    */
   births(): readonly GroupBirth[];
+  /** Has a split that `place` may have shown made a group that `births` has not told yet? */
+  isBirthDue(): boolean;
   /**
    * This node's replica of the group is gone for ever, and all with lower ids: its state, its log and its snapshots. An answer without bytes
    * comes under `tag` when that is durable. Nothing else is to be asked of the group meanwhile. Then it may come back under a higher
@@ -237,6 +239,14 @@ class NativeStorage implements Storage {
   births(): readonly GroupBirth[] {
     try {
       return this.#engine.births();
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  isBirthDue(): boolean {
+    try {
+      return this.#engine.isBirthDue();
     } catch (thrown) {
       throw eraftError(thrown);
     }

@@ -88,6 +88,12 @@ impl Engine {
         Ok(births.into_iter().map(EngineBirth::from).collect())
     }
 
+    /// Has a split that `place` may have shown made a group that `births` has not told yet?
+    #[napi(catch_unwind)]
+    pub fn is_birth_due(&self) -> Result<bool, ErrorCode> {
+        self.attachment.is_birth_due().map_err(to_js)
+    }
+
     /// This node's replica of the group is gone for ever, and all with lower ids. An answer without bytes comes under `tag` when that is
     /// durable.
     #[napi(catch_unwind)]

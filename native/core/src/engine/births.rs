@@ -23,12 +23,21 @@ impl Births {
     }
 }
 
+/// Whether the store has a group that nobody has taken. The store shows a split a moment before `publish` runs: whoever has seen the
+/// shorter range of the old group, and asks then, hears of the new one.
+pub(super) fn are_untold(core: &Core) -> bool {
+    let untold = core.births.untold.lock();
+    !untold.is_empty() || core.store.has_births()
+}
+
 /// Takes over what the store has made. To be called after each write, before the old group counts as applied: whoever sees that finds
 /// the new one.
 ///
 /// The log may have its base on disk some time later. Everything that is submitted for the group stands behind it; and
 /// a crash before that finds the base noted in the store.
 pub(super) fn publish(core: &Core) -> Result<(), EngineError> {
+    // Held throughout: for `are_untold`, a birth is with the store or here.
+    let mut untold = core.births.untold.lock();
     for birth in core.store.take_births() {
         let begun = begin_log(core, &birth);
         let overtaken = core.store.applied(birth.group).index > birth.applied.index;
@@ -45,7 +54,7 @@ pub(super) fn publish(core: &Core) -> Result<(), EngineError> {
         let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
         core.group(birth.group)
             .installed(&birth.applied, conf, last);
-        core.births.untold.lock().push(birth);
+        untold.push(birth);
         core.births.count.fetch_add(1, Ordering::Release);
         core.listeners.wake_all();
     }

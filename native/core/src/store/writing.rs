@@ -170,6 +170,11 @@ impl Store {
         }
     }
 
+    /// Whether `take_births` has any.
+    pub fn has_births(&self) -> bool {
+        !self.published.lock().births.is_empty()
+    }
+
     /// Groups that splits have made since the last call. Those that an opened store had are not among them.
     pub fn take_births(&self) -> Vec<super::Birth> {
         std::mem::take(&mut self.published.lock().births)

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use super::super::apply;
 use super::super::core::store_error;
 use super::super::error::EngineError;
 use super::super::queues::Answer;
 use super::super::reads::Request;
+use super::super::{apply, births};
 use super::Attachment;
 use crate::store::{Birth, Peek, Scope, StoreError};
 
@@ -203,6 +203,11 @@ impl Attachment {
     /// Groups that splits have made since the opening, each told once.
     pub fn births(&self) -> Result<Vec<Birth>, EngineError> {
         self.with(|core| Ok(core.births.take()))
+    }
+
+    /// See `births::are_untold`.
+    pub fn is_birth_due(&self) -> Result<bool, EngineError> {
+        self.with(|core| Ok(births::are_untold(core)))
     }
 
     /// Groups whose replica was removed from this node, with the highest id that was.
