@@ -13,6 +13,11 @@ async function underLoad(
   const cluster = await ProcessCluster.start(options);
   try {
     await cluster.leader();
+    // A new replica votes only when it has met both others: no fault before each one serves.
+    for (const endpoint of cluster.endpoints) {
+      const answer = await fetch(`http://${endpoint}/v1/kv/absent?timeout=30000`);
+      assert.equal(answer.status, 404, await answer.text());
+    }
     const load = new Workload([await cluster.client(), await cluster.client()]);
     load.start(16);
     await load.progress(100);
