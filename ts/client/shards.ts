@@ -43,7 +43,8 @@ export class Shards implements ChannelUser, Awaiting {
 
   constructor(parts: PipelineParts) {
     this.#parts = parts;
-    this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 10, mostMs: 500 });
+    // Writes wait meanwhile, and a node has the new map a turn or two after it has refused the old one.
+    this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 2, mostMs: 500 });
   }
 
   /** The shard that has all keys, while there is only one. */

@@ -8,6 +8,8 @@ const FLUSH_EVERY_MS = 1_000;
 /** A tick is too often where a node has a thousand groups that are in use. */
 const LOOK_EVERY_MS = 250;
 
+type Disk = Pick<Progress, 'logBytes' | 'diskFull' | 'flushRuns'>;
+
 export interface LogCutterOptions {
   readonly id: number;
   readonly storage: Storage;
@@ -27,6 +29,7 @@ export class LogCutter<W> {
   #entries = 0;
   #cut = 0; // the storage knows that the log may go up to here
   #lookedAt = Number.NEGATIVE_INFINITY;
+  #flushRuns = -1; // as of then
 
   /** @param kept - the log that is needed by followers that get a snapshot now */
   constructor(group: Group<W>, options: LogCutterOptions, kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>) {
@@ -42,11 +45,14 @@ export class LogCutter<W> {
   }
 
   /** Cuts the log where it is no longer needed (log-keeping.ts), and has the store flush when that stands in the way. */
-  tidy(now: number, { logBytes, diskFull }: Pick<Progress, 'logBytes' | 'diskFull'>, rests: boolean): void {
+  tidy(now: number, disk: Disk, rests: boolean): void {
+    const { logBytes, diskFull } = disk;
     const { storage, limits, logTotal: total } = this.#options;
     const { id: group, node, applier } = this.#group;
     if (node.installing || (!diskFull && now - this.#lookedAt < LOOK_EVERY_MS)) return;
+    if (rests && !this.#hasNews(disk)) return;
     this.#lookedAt = now;
+    this.#flushRuns = disk.flushRuns;
     const compacted = Math.min(storage.log.compacted(group), applier.applied);
     if (compacted >= node.firstIndex) this.#compacted(compacted);
     this.#count(node.logBytes, node.lastIndex - node.firstIndex + 1);
@@ -69,6 +75,14 @@ export class LogCutter<W> {
   stop(): void {
     this.#count(0, 0);
     this.#options.logTotal.groups -= 1;
+  }
+
+  /** Could a look at a log that has not grown find more to do than the last one? Asks nothing of the storage. */
+  #hasNews({ logBytes, diskFull, flushRuns }: Disk): boolean {
+    const { limits, logTotal: total } = this.#options;
+    const isUnderWay = this.#requested > 0 || this.#cut >= this.#group.node.firstIndex;
+    const isShortOfRoom = diskFull || isLong(Math.max(logBytes, total.bytes), total.entries, limits);
+    return isUnderWay || isShortOfRoom || flushRuns !== this.#flushRuns;
   }
 
   #count(bytes: number, entries: number): void {
