@@ -180,6 +180,12 @@ export declare class Engine {
   read(group: number, slab: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number
   /** One page of the ScanRequest slab[start..end); the ScanPage comes through `answers`, under `tag`. */
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void
+  /** One page of the group's history; the ChangePage comes through `answers`, under `tag`. */
+  changes(group: number, tag: number, request: Uint8Array): void
+  /** Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`. */
+  expired(group: number, tag: number): void
+  /** The log time before which no key of the group expires; Infinity: none ever does. */
+  dueAt(group: number): number
   /** Releases a pinned view of scans. Unknown ones are fine. */
   closeView(view: number): void
   /**

@@ -26,6 +26,9 @@ export const ERRORS = {
   ERAFT_ABORTED: { wire: 11, retryable: false, outcome: 'varies' }, // the caller's signal
   ERAFT_CLOSED: { wire: 12, retryable: false, outcome: 'varies' },
   ERAFT_NOT_HERE: { wire: 13, retryable: true, outcome: 'not-applied' }, // the keys are in another shard now; no caller hears it
+  ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' }, // a watch cannot go on from its cursor
+  ERAFT_LOCK_TAKEN: { wire: 15, retryable: true, outcome: 'not-applied' },
+  ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' }, // the reason of `Held.lost`
   // The request itself.
   ERAFT_KEY_EMPTY: { wire: 20, retryable: false, outcome: 'not-applied' },
   ERAFT_KEY_TOO_LARGE: { wire: 21, retryable: false, outcome: 'not-applied' },

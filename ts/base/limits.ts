@@ -21,6 +21,8 @@ export const LIMITS = {
   readKeysMax: 16_384, // of one ReadBatch
   scanPageEntriesMax: 16_384,
   scanPageBytesMax: 4 * MiB,
+  historyBytesMax: 128 * MiB, // of the changes that a group keeps for watchers
+  historyMs: 600_000, // for so long, and so long after the last watcher has gone
   clientFrameBytesMax: 4 * MiB, // header and body
   peerFrameBytesMax: 16 * MiB, // head and tail
 } as const;

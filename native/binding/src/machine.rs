@@ -95,6 +95,30 @@ impl Engine {
             .map_err(to_js)
     }
 
+    /// One page of the group's history; the ChangePage comes through `answers`, under `tag`.
+    #[napi(catch_unwind)]
+    pub fn changes(
+        &self,
+        group: u32,
+        tag: u32,
+        request: Uint8ArraySlice<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.attachment.changes(group, tag, &request).map_err(to_js)
+    }
+
+    /// Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`.
+    #[napi(catch_unwind)]
+    pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.attachment.expired(group, tag).map_err(to_js)
+    }
+
+    /// The log time before which no key of the group expires; Infinity: none ever does.
+    #[napi(catch_unwind)]
+    pub fn due_at(&self, group: u32) -> Result<f64, ErrorCode> {
+        let due = self.attachment.due_at(group).map_err(to_js)?;
+        Ok(due.map_or(f64::INFINITY, |time| time as f64))
+    }
+
     /// Releases a pinned view of scans. Unknown ones are fine.
     #[napi(catch_unwind)]
     pub fn close_view(&self, view: f64) -> Result<(), ErrorCode> {

@@ -2,6 +2,9 @@
 
 /* eslint-disable @typescript-eslint/no-unused-vars, @typescript-eslint/no-explicit-any, @typescript-eslint/no-non-null-assertion */
 
+export { ChangeHeader } from './command/change-header.js';
+export { ChangePage } from './command/change-page.js';
+export { ChangeRequest } from './command/change-request.js';
 export { CommandBatch } from './command/command-batch.js';
 export { CommandHeader } from './command/command-header.js';
 export { CommandResult } from './command/command-result.js';

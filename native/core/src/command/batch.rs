@@ -1,12 +1,10 @@
 //! One `CommandBatch`, verified: FlatBuffers structure first, then every rule of `proto/command.fbs`.
 
 use super::error::malformed;
-use super::limits::{
-    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX,
-    SESSION_WINDOW, VALUE_BYTES_MAX,
-};
+use super::header::{Header, Parts, check_command, check_lengths, check_part, is_condition};
+use super::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, SESSION_WINDOW};
 use super::root::root;
-use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
+use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, kind};
 use crate::generated::command::eraft::command as fbs;
 
 /// What a batch may hold besides its headers and its data. More would be fields that this version does not know.
@@ -70,6 +68,14 @@ pub struct Command<'a> {
 impl Command<'_> {
     pub fn is_condition(&self) -> bool {
         is_condition(self.kind)
+    }
+
+    /// The time to live that a put, increment, touch or lock asks for; 0: none.
+    pub fn ttl_ms(&self) -> u64 {
+        match self.kind {
+            kind::INCREMENT => self.value.try_into().map_or(0, u64::from_le_bytes),
+            _ => self.number as u64,
+        }
     }
 }
 
@@ -164,42 +170,6 @@ fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// The fields of a `CommandHeader`; the layout is that of `proto/command.fbs`.
-struct Header {
-    kind: u8,
-    flags: u8,
-    parts: u16,
-    key_length: usize,
-    value_length: usize,
-    reserved: u32,
-    number: i64,
-}
-
-impl Header {
-    #[inline]
-    fn read(bytes: &[u8; COMMAND_HEADER_BYTES]) -> Header {
-        let u32_at = |at: usize| {
-            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
-        };
-        Header {
-            kind: bytes[0],
-            flags: bytes[1],
-            parts: u16::from_le_bytes([bytes[2], bytes[3]]),
-            key_length: u32_at(4) as usize,
-            value_length: u32_at(8) as usize,
-            reserved: u32_at(12),
-            number: (u64::from(u32_at(16)) | u64::from(u32_at(20)) << 32) as i64,
-        }
-    }
-}
-
-/// Where the check stands within a transaction.
-#[derive(Default)]
-struct Parts {
-    left: usize,
-    operations: bool,
-}
-
 fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("a batch without commands");
@@ -245,127 +215,4 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         return malformed("a session without a secret, or a secret without a session");
     }
     Ok(())
-}
-
-fn check_lengths(header: &Header) -> Result<(), BatchError> {
-    // The bounds of a range may be the successor of the longest key.
-    let (key_max, value_max) = match header.kind {
-        kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
-        _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
-    };
-    if header.key_length > key_max {
-        return Err(BatchError::KeyTooLarge {
-            bytes: header.key_length,
-        });
-    }
-    if header.value_length > value_max {
-        return match header.kind {
-            kind::DELETE_RANGE => Err(BatchError::KeyTooLarge {
-                bytes: header.value_length,
-            }),
-            _ => Err(BatchError::ValueTooLarge {
-                bytes: header.value_length,
-            }),
-        };
-    }
-    Ok(())
-}
-
-/// A command of the batch itself.
-fn check_command(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
-    let flags = match header.kind {
-        kind::PUT | kind::DELETE => flag::PREVIOUS,
-        kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
-        _ => 0,
-    };
-    if header.flags & !flags != 0 {
-        return malformed("a flag that its command does not have");
-    }
-    if (header.parts != 0) != (header.kind == kind::TRANSACT) {
-        return malformed("a count of parts that does not fit its command");
-    }
-    match header.kind {
-        kind::TRANSACT => {
-            *parts = Parts {
-                left: header.parts as usize,
-                operations: false,
-            };
-            demand_nothing(header, true, true)
-        }
-        kind::REGISTER => demand_nothing(header, true, true),
-        kind::DELETE_RANGE
-            if header.number < -1 || header.number > DELETE_RANGE_KEYS_MAX as i64 =>
-        {
-            malformed("a range with such a limit")
-        }
-        kind::DELETE_RANGE => Ok(()),
-        kind::PUT..=kind::INCREMENT => check_operation(header),
-        _ => malformed("an unknown kind of command"),
-    }
-}
-
-/// A part of a transaction.
-fn check_part(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
-    parts.left -= 1;
-    if header.flags != 0 || header.parts != 0 {
-        return malformed("a part of a transaction with flags or parts");
-    }
-    if is_condition(header.kind) {
-        if parts.operations {
-            return malformed("a condition behind an operation");
-        }
-        return check_condition(header);
-    }
-    parts.operations = true;
-    check_operation(header)
-}
-
-fn check_condition(header: &Header) -> Result<(), BatchError> {
-    demand_key(header)?;
-    match header.kind {
-        kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
-            malformed("a revision that cannot be")
-        }
-        kind::REVISION_IS => demand_nothing(header, false, false),
-        kind::VALUE_IS if header.number != 0 => malformed("a number without use"),
-        kind::VALUE_IS => Ok(()),
-        _ => demand_nothing(header, false, true),
-    }
-}
-
-fn check_operation(header: &Header) -> Result<(), BatchError> {
-    if !(kind::PUT..=kind::INCREMENT).contains(&header.kind) {
-        return malformed("an unknown kind of operation");
-    }
-    demand_key(header)?;
-    match header.kind {
-        kind::PUT | kind::APPEND if header.number != 0 => malformed("a number without use"),
-        kind::PUT | kind::APPEND => Ok(()),
-        kind::DELETE => demand_nothing(header, false, true),
-        kind::INCREMENT if header.number.unsigned_abs() > NUMBER_MAX as u64 => {
-            malformed("a summand beyond 2^53")
-        }
-        _ => demand_nothing(header, false, false), // increment
-    }
-}
-
-fn demand_key(header: &Header) -> Result<(), BatchError> {
-    if header.key_length == 0 {
-        Err(BatchError::KeyEmpty)
-    } else {
-        Ok(())
-    }
-}
-
-/// The value has no use, nor have the key and the number where asked.
-fn demand_nothing(header: &Header, key: bool, number: bool) -> Result<(), BatchError> {
-    if header.value_length != 0 || (key && header.key_length != 0) || (number && header.number != 0)
-    {
-        return malformed("a key, value or number without use");
-    }
-    Ok(())
-}
-
-fn is_condition(kind: u8) -> bool {
-    (kind::REVISION_IS..=kind::ABSENT).contains(&kind)
 }

@@ -9,6 +9,7 @@
 
 mod batch;
 mod error;
+mod header;
 pub mod limits;
 mod payload;
 mod requests;
@@ -18,7 +19,7 @@ mod split;
 pub use batch::{BatchSummary, BatchView, Command, Commands, parse_batch, verify_batch};
 pub use error::BatchError;
 pub use payload::{PayloadError, batches, push_batch};
-pub use requests::{ReadRequest, ScanPlan, parse_read, parse_scan};
+pub use requests::{ChangePlan, ReadRequest, ScanPlan, parse_changes, parse_read, parse_scan};
 pub use split::Split;
 
 /// The kinds of `CommandHeader.kind`.
@@ -30,6 +31,12 @@ pub mod kind {
     pub const DELETE_RANGE: u8 = 5;
     pub const TRANSACT: u8 = 6;
     pub const REGISTER: u8 = 7;
+    pub const TOUCH: u8 = 8;
+    pub const EXPIRE: u8 = 9;
+    pub const KEEP: u8 = 10;
+    pub const LOCK: u8 = 11;
+    pub const RENEW: u8 = 12;
+    pub const UNLOCK: u8 = 13;
     pub const REVISION_IS: u8 = 16;
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
@@ -46,6 +53,9 @@ pub mod flag {
 
 /// Bytes of a `CommandHeader`.
 pub const COMMAND_HEADER_BYTES: usize = 24;
+
+/// Bytes that name a request for a lock.
+pub const CLAIM_BYTES: usize = 16;
 
 /// Numbers that JavaScript must hold exactly stay within this, on either side of zero.
 pub const NUMBER_MAX: i64 = (1 << 53) - 1;

@@ -1,4 +1,4 @@
-//! Reads as clients send them, verified: `ReadBatch` and `ScanRequest`.
+//! Reads as clients send them, verified: `ReadBatch`, `ScanRequest` and `ChangeRequest`.
 
 use super::BatchError;
 use super::error::malformed;
@@ -51,6 +51,41 @@ pub struct ScanPlan<'a> {
     pub snapshot: u64,
     /// Of the cluster's own rows.
     pub system: bool,
+}
+
+/// One page of a group's history: see `ChangeRequest`.
+#[derive(Clone, Copy, Debug)]
+pub struct ChangePlan<'a> {
+    pub position: u64,
+    pub first: &'a [u8],
+    pub end: &'a [u8],
+    pub unsent: &'a [u8],
+    pub kinds: u8,
+    pub page_bytes: usize,
+    pub keys_only: bool,
+}
+
+/// Verifies a `ChangeRequest`.
+pub fn parse_changes(bytes: &[u8]) -> Result<ChangePlan<'_>, BatchError> {
+    let table = root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
+    let keys = [table.first(), table.end(), table.unsent()];
+    let [first, end, unsent] = keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
+    let bytes = first.len().max(end.len()).max(unsent.len());
+    if bytes > KEY_BYTES_MAX + 1 {
+        return Err(BatchError::KeyTooLarge { bytes });
+    }
+    if !unsent.is_empty() && (unsent < first || (!end.is_empty() && unsent > end)) {
+        return malformed("keys to be told that are outside of the range");
+    }
+    Ok(ChangePlan {
+        position: table.position(),
+        first,
+        end,
+        unsent,
+        kinds: table.kinds(),
+        page_bytes: table.page_bytes() as usize,
+        keys_only: table.keys_only(),
+    })
 }
 
 /// Verifies a `ReadBatch`.

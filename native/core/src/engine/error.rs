@@ -11,6 +11,7 @@ pub enum ErrorCode {
     SnapshotLost = 10,
     Closed = 12,
     NotHere = 13,
+    HistoryLost = 14,
     KeyEmpty = 20,
     KeyTooLarge = 21,
     ValueTooLarge = 22,
@@ -31,12 +32,13 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
-    pub const ALL: [ErrorCode; 22] = [
+    pub const ALL: [ErrorCode; 23] = [
         ErrorCode::Overloaded,
         ErrorCode::DiskFull,
         ErrorCode::SnapshotLost,
         ErrorCode::Closed,
         ErrorCode::NotHere,
+        ErrorCode::HistoryLost,
         ErrorCode::KeyEmpty,
         ErrorCode::KeyTooLarge,
         ErrorCode::ValueTooLarge,
@@ -77,6 +79,7 @@ impl ErrorCode {
             ErrorCode::SnapshotLost => "ERAFT_SNAPSHOT_LOST",
             ErrorCode::Closed => "ERAFT_CLOSED",
             ErrorCode::NotHere => "ERAFT_NOT_HERE",
+            ErrorCode::HistoryLost => "ERAFT_HISTORY_LOST",
             ErrorCode::KeyEmpty => "ERAFT_KEY_EMPTY",
             ErrorCode::KeyTooLarge => "ERAFT_KEY_TOO_LARGE",
             ErrorCode::ValueTooLarge => "ERAFT_VALUE_TOO_LARGE",

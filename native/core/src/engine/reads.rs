@@ -20,6 +20,10 @@ pub(crate) enum Request {
     Read { view: ReadView, batch: Vec<u8> },
     /// A `ScanRequest`.
     Scan { group: u32, request: Vec<u8> },
+    /// A `ChangeRequest`.
+    Changes { group: u32, request: Vec<u8> },
+    /// Keys whose time is over.
+    Expired { group: u32 },
     /// Records [from, to] of the log, whole ones up to `bytes_max`, at least one.
     Fetch {
         group: u32,
@@ -40,7 +44,8 @@ impl Request {
     fn bytes(&self) -> usize {
         match self {
             Request::Read { batch, .. } => batch.len(),
-            Request::Scan { request, .. } => request.len(),
+            Request::Scan { request, .. } | Request::Changes { request, .. } => request.len(),
+            Request::Expired { .. } => 0,
             Request::Fetch { bytes_max, .. } => *bytes_max,
             Request::SnapshotPart { bytes, .. } => *bytes,
         }
@@ -129,6 +134,14 @@ fn answer(core: &Core, job: Job) {
         Request::Scan { group, request } => core
             .store
             .scan(group, &request, core.clock.ms(), &mut answer.bytes)
+            .map_err(|e| store_error(&e)),
+        Request::Changes { group, request } => core
+            .store
+            .changes(group, &request, &mut answer.bytes)
+            .map_err(|e| store_error(&e)),
+        Request::Expired { group } => core
+            .store
+            .expired(group, &mut answer.bytes)
             .map_err(|e| store_error(&e)),
         Request::Fetch {
             group,

@@ -14,16 +14,22 @@ extern crate alloc;
 
 /// One command, or one part of a transaction. 24 bytes.
 ///
-/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register;
+/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire, 10 keep,
+///       11 lock, 12 renew, 13 unlock;
 ///       parts of a transaction, right behind its header, conditions first: 16 revisionIs, 17 valueIs, 18 exists,
 ///       19 absent, then operations of the kinds 1 to 4.
 /// flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
 ///        with a limit).
 /// parts: transact only: how many part headers follow, at least 1; 0 elsewhere.
 /// number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
-///         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. Else 0.
-/// Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, increment, transact,
-/// register, revisionIs, exists and absent.
+///         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
+///         ever (not of locks). Else 0.
+/// Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, transact, register,
+/// touch, expire, keep, revisionIs, exists and absent.
+/// increment: value = nothing, or a time to live in ms for a key that has none, u64.
+/// expire: deletes the key if its time is over. Without a key it does nothing, and its record tells the time.
+/// keep: the group of this key keeps a history of its changes for the next minutes.
+/// lock, renew, unlock: value = 16 bytes that name the request; in lock the holder's value follows.
 /// deleteRange: key = first key (inclusive, empty = the first of all), value = end (exclusive, empty = none).
 // struct CommandHeader, aligned to 8
 #[repr(transparent)]
@@ -325,7 +331,10 @@ impl<'a> CommandHeader {
 ///        conditions.
 /// revision: of the entry that is present; else 0.
 /// number: append: the new length. increment: the new value. deleteRange: the number of keys deleted. transact of
-///         status 2 or 3: the position of the failing operation among the operations.
+///         status 2 or 3: the position of the failing operation among the operations. touch, unlock: 1 done,
+///         0 no such key or holder. lock, renew: the token, 0 = not held.
+/// keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
+/// | group u32 | cluster, 16 bytes | the key behind the group's last … |.
 // struct CommandResult, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -737,6 +746,266 @@ impl<'a> EntryHeader {
       ::core::ptr::copy_nonoverlapping(
         &x_le as *const _ as *const u8,
         self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
+/// 24 bytes, followed by the key and the value, without padding.
+///
+/// kind: 1 put, 2 delete, 3 split (the keys from `key` on go on at position 0 of the group `revision`), 4 touch (no value),
+///       5 turn (the request for a lock that `key` names is the next), 6 message (`key` is its channel).
+/// cause: 0 a write, 1 the key's time was over; others are of Redis commands. position: its own; 0 for a key that is told as it is.
+// struct ChangeHeader, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct ChangeHeader(pub [u8; 24]);
+impl Default for ChangeHeader { 
+  fn default() -> Self { 
+    Self([0; 24])
+  }
+}
+impl ::core::fmt::Debug for ChangeHeader {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("ChangeHeader")
+      .field("kind", &self.kind())
+      .field("cause", &self.cause())
+      .field("key_length", &self.key_length())
+      .field("value_length", &self.value_length())
+      .field("revision", &self.revision())
+      .field("position", &self.position())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for ChangeHeader {}
+impl<'a> ::flatbuffers::Follow<'a> for ChangeHeader {
+  type Inner = &'a ChangeHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a ChangeHeader>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a ChangeHeader {
+  type Inner = &'a ChangeHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<ChangeHeader>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for ChangeHeader {
+    type Output = ChangeHeader;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const ChangeHeader as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for ChangeHeader {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> ChangeHeader {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    kind: u8,
+    cause: u8,
+    key_length: u16,
+    value_length: u32,
+    revision: u64,
+    position: u64,
+  ) -> Self {
+    let mut s = Self([0; 24]);
+    s.set_kind(kind);
+    s.set_cause(cause);
+    s.set_key_length(key_length);
+    s.set_value_length(value_length);
+    s.set_revision(revision);
+    s.set_position(position);
+    s
+  }
+
+  pub fn kind(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_kind(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn cause(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[1..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_cause(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[1..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn key_length(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[2..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_key_length(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[2..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn value_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[4..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_value_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[4..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn revision(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_revision(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn position(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[16..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_position(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[16..].as_mut_ptr(),
         ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
       );
     }
@@ -1874,6 +2143,391 @@ impl ::core::fmt::Debug for ScanPage<'_> {
       ds.field("snapshot", &self.snapshot());
       ds.field("entries", &self.entries());
       ds.field("data", &self.data());
+      ds.finish()
+  }
+}
+pub enum ChangeRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+/// The changes of a group from `position` on, of keys from `first` on that are less than `end` (empty = no bound).
+/// kinds: bit n = changes of kind n are wanted; splits always are. page_bytes: a page ends with the command that passes them.
+/// unsent: keys from this one on are to be told as they are, when all changes to those before it have been; empty = none.
+/// waits: answer when there is something, or when most of the deadline has passed. cluster: whose position it is; empty = any.
+pub struct ChangeRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for ChangeRequest<'a> {
+  type Inner = ChangeRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> ChangeRequest<'a> {
+  pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_FIRST: ::flatbuffers::VOffsetT = 6;
+  pub const VT_END: ::flatbuffers::VOffsetT = 8;
+  pub const VT_UNSENT: ::flatbuffers::VOffsetT = 10;
+  pub const VT_KINDS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 14;
+  pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 16;
+  pub const VT_WAITS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 20;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangeRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangeRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangeRequest<'bldr>> {
+    let mut builder = ChangeRequestBuilder::new(_fbb);
+    builder.add_position(args.position);
+    if let Some(x) = args.cluster { builder.add_cluster(x); }
+    builder.add_page_bytes(args.page_bytes);
+    if let Some(x) = args.unsent { builder.add_unsent(x); }
+    if let Some(x) = args.end { builder.add_end(x); }
+    if let Some(x) = args.first { builder.add_first(x); }
+    builder.add_waits(args.waits);
+    builder.add_keys_only(args.keys_only);
+    builder.add_kinds(args.kinds);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn position(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangeRequest::VT_POSITION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn first(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_FIRST, None)}
+  }
+  #[inline]
+  pub fn end(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_END, None)}
+  }
+  #[inline]
+  pub fn unsent(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_UNSENT, None)}
+  }
+  #[inline]
+  pub fn kinds(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ChangeRequest::VT_KINDS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn page_bytes(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ChangeRequest::VT_PAGE_BYTES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn keys_only(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ChangeRequest::VT_KEYS_ONLY, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn waits(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ChangeRequest::VT_WAITS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn cluster(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ChangeRequest::VT_CLUSTER, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ChangeRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("position", Self::VT_POSITION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("first", Self::VT_FIRST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("end", Self::VT_END, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("unsent", Self::VT_UNSENT, false)?
+     .visit_field::<u8>("kinds", Self::VT_KINDS, false)?
+     .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
+     .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
+     .visit_field::<bool>("waits", Self::VT_WAITS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("cluster", Self::VT_CLUSTER, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangeRequestArgs<'a> {
+    pub position: u64,
+    pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub unsent: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub kinds: u8,
+    pub page_bytes: u32,
+    pub keys_only: bool,
+    pub waits: bool,
+    pub cluster: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ChangeRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangeRequestArgs {
+      position: 0,
+      first: None,
+      end: None,
+      unsent: None,
+      kinds: 0,
+      page_bytes: 0,
+      keys_only: false,
+      waits: false,
+      cluster: None,
+    }
+  }
+}
+
+pub struct ChangeRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_position(&mut self, position: u64) {
+    self.fbb_.push_slot::<u64>(ChangeRequest::VT_POSITION, position, 0);
+  }
+  #[inline]
+  pub fn add_first(&mut self, first: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_FIRST, first);
+  }
+  #[inline]
+  pub fn add_end(&mut self, end: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_END, end);
+  }
+  #[inline]
+  pub fn add_unsent(&mut self, unsent: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_UNSENT, unsent);
+  }
+  #[inline]
+  pub fn add_kinds(&mut self, kinds: u8) {
+    self.fbb_.push_slot::<u8>(ChangeRequest::VT_KINDS, kinds, 0);
+  }
+  #[inline]
+  pub fn add_page_bytes(&mut self, page_bytes: u32) {
+    self.fbb_.push_slot::<u32>(ChangeRequest::VT_PAGE_BYTES, page_bytes, 0);
+  }
+  #[inline]
+  pub fn add_keys_only(&mut self, keys_only: bool) {
+    self.fbb_.push_slot::<bool>(ChangeRequest::VT_KEYS_ONLY, keys_only, false);
+  }
+  #[inline]
+  pub fn add_waits(&mut self, waits: bool) {
+    self.fbb_.push_slot::<bool>(ChangeRequest::VT_WAITS, waits, false);
+  }
+  #[inline]
+  pub fn add_cluster(&mut self, cluster: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_CLUSTER, cluster);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangeRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangeRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ChangeRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangeRequest");
+      ds.field("position", &self.position());
+      ds.field("first", &self.first());
+      ds.field("end", &self.end());
+      ds.field("unsent", &self.unsent());
+      ds.field("kinds", &self.kinds());
+      ds.field("page_bytes", &self.page_bytes());
+      ds.field("keys_only", &self.keys_only());
+      ds.field("waits", &self.waits());
+      ds.field("cluster", &self.cluster());
+      ds.finish()
+  }
+}
+pub enum ChangePageOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+/// position, unsent: for the next request. last: where the history ends at this replica. changes: ChangeHeader, key, value, and so
+/// on; a split is the last one.
+pub struct ChangePage<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for ChangePage<'a> {
+  type Inner = ChangePage<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> ChangePage<'a> {
+  pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_LAST: ::flatbuffers::VOffsetT = 6;
+  pub const VT_UNSENT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_CHANGES: ::flatbuffers::VOffsetT = 10;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangePage { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangePageArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangePage<'bldr>> {
+    let mut builder = ChangePageBuilder::new(_fbb);
+    builder.add_last(args.last);
+    builder.add_position(args.position);
+    if let Some(x) = args.changes { builder.add_changes(x); }
+    if let Some(x) = args.unsent { builder.add_unsent(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn position(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangePage::VT_POSITION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn last(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangePage::VT_LAST, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn unsent(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_UNSENT, None)}
+  }
+  #[inline]
+  pub fn changes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_CHANGES, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ChangePage<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("position", Self::VT_POSITION, false)?
+     .visit_field::<u64>("last", Self::VT_LAST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("unsent", Self::VT_UNSENT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("changes", Self::VT_CHANGES, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangePageArgs<'a> {
+    pub position: u64,
+    pub last: u64,
+    pub unsent: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub changes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ChangePageArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangePageArgs {
+      position: 0,
+      last: 0,
+      unsent: None,
+      changes: None,
+    }
+  }
+}
+
+pub struct ChangePageBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangePageBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_position(&mut self, position: u64) {
+    self.fbb_.push_slot::<u64>(ChangePage::VT_POSITION, position, 0);
+  }
+  #[inline]
+  pub fn add_last(&mut self, last: u64) {
+    self.fbb_.push_slot::<u64>(ChangePage::VT_LAST, last, 0);
+  }
+  #[inline]
+  pub fn add_unsent(&mut self, unsent: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_UNSENT, unsent);
+  }
+  #[inline]
+  pub fn add_changes(&mut self, changes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_CHANGES, changes);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangePageBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangePageBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangePage<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ChangePage<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangePage");
+      ds.field("position", &self.position());
+      ds.field("last", &self.last());
+      ds.field("unsent", &self.unsent());
+      ds.field("changes", &self.changes());
       ds.finish()
   }
 }

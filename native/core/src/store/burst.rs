@@ -2,23 +2,19 @@
 
 use std::ops::Range;
 
-use rocksdb::DBPinnableSlice;
-
 use super::answers::{
     STATUS_APPLIED, STATUS_FOREIGN, STATUS_FORGOTTEN, STATUS_GAP, STATUS_NOT_HERE, STATUS_UNKNOWN,
 };
 use super::database::Database;
 use super::drafts::Verdict;
 use super::encode::ResultHead;
-use super::keys::{PREFIX_BYTES, data_prefix, open_value};
 use super::open_burst::OpenBurst;
-use super::overlay::{Overlay, Value};
 use super::place::Place;
 use super::rows::Rows;
 use super::sessions::{Kept, SessionTable};
 use super::work::Work;
 use super::{Applied, ApplyMode, StoreError, StoreLimits};
-use crate::command::{BatchView, batches, parse_batch};
+use crate::command::{BatchView, NUMBER_MAX, batches, parse_batch};
 use crate::record::{Header, KIND_BLANK, KIND_COMMANDS, KIND_CONF, KIND_SPLIT, RecordView};
 
 /// A burst that has grown so large ends with the record it is at.
@@ -49,30 +45,12 @@ pub(super) struct Burst<'a> {
     pub(super) work: Work,
     /// Position in the overlay where the record began.
     pub(super) record_from: usize,
-    key: Vec<u8>,
-}
-
-/// The entry of a key as the commands before have left it.
-pub(super) enum Current<'d> {
-    Absent,
-    /// A write of the burst, by position.
-    Written(usize),
-    Stored(DBPinnableSlice<'d>),
-}
-
-impl Current<'_> {
-    /// Revision and value, if there is an entry.
-    pub(super) fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
-        match self {
-            Current::Absent => None,
-            Current::Written(at) => {
-                let write = &overlay.writes()[*at];
-                Some((write.revision, overlay.resolve(write.value)?))
-            }
-            // `current` has looked at the value's header.
-            Current::Stored(stored) => open_value(stored).ok(),
-        }
-    }
+    /// The record's log time.
+    pub(super) time: u64,
+    /// Bytes that the record has given to the history.
+    pub(super) recorded: usize,
+    /// Room for a key as RocksDB has it.
+    pub(super) key: Vec<u8>,
 }
 
 impl<'a> Burst<'a> {
@@ -83,7 +61,9 @@ impl<'a> Burst<'a> {
             rows: Rows::default(),
             work: Work::default(),
             record_from: 0,
-            key: data_prefix(context.place.data.number()).to_vec(),
+            time: 0,
+            recorded: 0,
+            key: Vec::new(),
         }
     }
 
@@ -108,6 +88,13 @@ impl<'a> Burst<'a> {
         let header = record.header();
         self.check(&header)?;
         self.record_from = self.open.overlay.writes().len();
+        // What has expired never comes back, whatever a record says.
+        self.time = header
+            .time
+            .min(NUMBER_MAX as u64)
+            .max(self.open.applied.time);
+        self.recorded = 0;
+        self.open.history.age(self.time);
         self.work.begin_record();
         self.rows.begin_record();
         let start = out.len();
@@ -152,7 +139,7 @@ impl<'a> Burst<'a> {
         self.open.applied = Applied {
             index: header.index,
             term: header.term,
-            time: header.time,
+            time: self.time,
             revision: first_revision + u64::from(header.count) - 1,
             cluster,
         };
@@ -274,50 +261,5 @@ impl<'a> Burst<'a> {
             Verdict::Again(_) => {}
         }
         Ok(())
-    }
-
-    /// What `key` holds now: what the burst wrote last, or what RocksDB has. `Busy` when that waits, for a disk or a write.
-    pub(super) fn current(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
-        if self.context.mode.no_slowdown {
-            self.work.check_inline()?;
-        }
-        if let Some(at) = self.open.overlay.find(key) {
-            return Ok(Current::Written(at));
-        }
-        if self.context.is_behind {
-            return Err(StoreError::Busy);
-        }
-        self.key.truncate(PREFIX_BYTES);
-        self.key.extend_from_slice(key);
-        Ok(
-            match self.context.database.get(&self.key, self.options())? {
-                None => Current::Absent,
-                Some(stored) => {
-                    open_value(&stored)?;
-                    Current::Stored(stored)
-                }
-            },
-        )
-    }
-
-    /// `current`, for a command that looks at the value: counted, unless the record itself has written it.
-    pub(super) fn look(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
-        let current = self.current(key)?;
-        if !matches!(current, Current::Written(at) if at >= self.record_from) {
-            let entry = current.entry(&self.open.overlay);
-            self.work.found(entry.map_or(0, |(_, value)| value.len()));
-        }
-        Ok(current)
-    }
-
-    /// Whether the record itself has made this value by an append: the next append only adds to it.
-    pub(super) fn made_here(&self, current: &Current<'a>) -> bool {
-        match current {
-            Current::Written(at) => {
-                *at >= self.record_from
-                    && matches!(self.open.overlay.writes()[*at].value, Value::Buffer { .. })
-            }
-            _ => false,
-        }
     }
 }

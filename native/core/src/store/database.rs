@@ -130,6 +130,16 @@ impl Database {
         }
     }
 
+    pub(super) fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(end);
+        let mut rows = self.db.raw_iterator_opt(options);
+        rows.seek_to_first();
+        rows.status()?;
+        Ok(rows.valid())
+    }
+
     /// The results of an applied batch, as `Drafts` stored them.
     pub(super) fn session_result(
         &self,

@@ -12,7 +12,7 @@ use rocksdb::{DBRawIterator, ReadOptions};
 use super::StoreError;
 use super::burst::Burst;
 use super::database::Database;
-use super::keys::{PREFIX_BYTES, data_prefix};
+use super::keys::{PREFIX_BYTES, Stored, data_prefix};
 use super::overlay::Lookup;
 use super::rows::{OVER_LIMIT, Outcome};
 use super::work::Work;
@@ -102,6 +102,7 @@ impl Burst<'_> {
             },
             take: limit.unwrap_or(keys_max + 1), // one more than allowed tells that there are more
             record_from: self.record_from,
+            time: self.time,
             work: &mut self.work,
         };
         let keys = if from_end {
@@ -120,6 +121,8 @@ struct Merge<'m, 'o> {
     first: Ordering,
     take: usize,
     record_from: usize,
+    /// Keys that have expired by then are absent, and cost nothing, like deleted ones.
+    time: u64,
     work: &'m mut Work,
 }
 
@@ -142,13 +145,13 @@ impl<'o> Merge<'_, 'o> {
             let found = if order != self.first.reverse() {
                 let key = written.next().expect("peeked");
                 // What the burst has done to the key counts, whatever RocksDB has.
-                let (at, present) = self.lookup.last(key);
+                let (at, present) = self.lookup.last(key, self.time);
                 if !present && at >= self.record_from {
                     self.work.passed_key(key);
                 }
                 present.then_some(key)
             } else {
-                self.stored.key()
+                self.stored.living_key(self.time)?
             };
             if let Some(key) = found {
                 if !self.work.found_key(key) {
@@ -197,6 +200,13 @@ impl<'d> StoredKeys<'d> {
     fn key(&self) -> Option<&[u8]> {
         let key = self.iterator.as_ref()?.key()?;
         Some(&key[PREFIX_BYTES..])
+    }
+
+    fn living_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
+        let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
+            return Ok(None);
+        };
+        Ok(Stored::open_at(row, time)?.and(self.key()))
     }
 
     fn advance(&mut self) {

@@ -5,7 +5,7 @@
 //!
 //! SAFETY: a deletion skips what is known to be empty.
 //! Claim:   it finds the keys that it would find without this.
-//! Why:     whatever RocksDB holds in a noted range has a write in the open burst, where every deletion looks. That is true when
+//! Why:     whatever RocksDB holds in a noted range has expired, or has a write in the open burst, where every deletion looks. That is true when
 //!          the range is noted, as its keys have just been deleted, and stays true until the burst is written. Then the range
 //!          holds what the burst left there: it is cut in front of the first such key.
 //! Rests:   the deletions of a call that fails are undone, so `undo` forgets what that call noted. While a closed burst is not

@@ -29,6 +29,8 @@ pub enum StoreError {
     /// The pinned view does not exist any more, or never did.
     #[error("the pinned view is gone")]
     SnapshotLost,
+    #[error("the changes since this cursor are no longer kept: watch anew, with `initial`")]
+    HistoryLost,
     /// Every place for a pinned view is in use.
     #[error("too many pinned views are in use")]
     TooManyViews,
@@ -42,6 +44,7 @@ impl StoreError {
             StoreError::DiskFull { .. } => 4,
             StoreError::SnapshotLost => 10,
             StoreError::NotHere => 13,
+            StoreError::HistoryLost => 14,
             StoreError::Request(error) => error.wire(),
             StoreError::Identity => 42,
             StoreError::Damaged { .. } => 43,

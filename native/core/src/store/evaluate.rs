@@ -1,8 +1,9 @@
-//! What each command does, except ranges and transactions.
+//! What each command does, except ranges, transactions, expiry and locks.
 
 use super::StoreError;
-use super::burst::{Burst, Current};
-use super::keys::open_value;
+use super::burst::Burst;
+use super::current::Current;
+use super::keys::{NEVER, Stored};
 use super::rows::{NOT_A_NUMBER, OVER_LIMIT, Outcome};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::{BatchView, Command, NUMBER_MAX, flag, kind};
@@ -21,7 +22,10 @@ impl Burst<'_> {
         let mut revision = first_revision;
         while let Some(command) = commands.next() {
             self.work.begin_command();
+            let written = self.open.overlay.writes().len();
             match command.kind {
+                kind::KEEP => self.tell_position(),
+                kind::LOCK..=kind::UNLOCK => self.lock(&command, revision)?,
                 kind::TRANSACT => self.transact(&command, &mut commands, revision)?,
                 kind::DELETE_RANGE => self.delete_range(&command, revision)?,
                 _ if command.flags & flag::PREVIOUS != 0 => self.replace(&command, revision)?,
@@ -30,6 +34,7 @@ impl Burst<'_> {
                     self.rows.outcome(outcome);
                 }
             }
+            self.record_writes(written)?;
             revision += 1;
         }
         Ok(())
@@ -56,7 +61,12 @@ impl Burst<'_> {
     ) -> Result<Outcome, StoreError> {
         let overlay = &mut self.open.overlay;
         match command.kind {
-            kind::PUT => overlay.put(command.key, revision, command.value),
+            kind::PUT => {
+                overlay.put(command.key, revision, command.value);
+                self.let_expire(command.key, self.after(command.ttl_ms()));
+            }
+            kind::TOUCH => return self.touch(command.key, self.after(command.ttl_ms())),
+            kind::EXPIRE => return self.expire(command.key, revision),
             kind::DELETE => overlay.delete(command.key, revision),
             kind::APPEND => return self.append(command, revision),
             kind::INCREMENT => return self.increment(command, revision),
@@ -85,18 +95,20 @@ impl Burst<'_> {
             return Ok(Outcome::refused(OVER_LIMIT));
         }
         let overlay = &mut self.open.overlay;
+        let expires = current.expires(overlay);
         let (key, suffix) = (command.key, command.value);
         match &current {
             Current::Absent => overlay.put(key, revision, suffix),
             Current::Written(at) => overlay.put_extended(key, revision, *at, suffix),
             Current::Stored(stored) => {
-                overlay.put_joined(key, revision, open_value(stored)?.1, suffix)
+                overlay.put_joined(key, revision, Stored::open(stored)?.bytes, suffix)
             }
         }
+        overlay.last().expires = expires;
         Ok(Outcome::number(length as i64))
     }
 
-    /// An absent key is 0. Values are decimal integers in ASCII, as Redis writes them.
+    /// An absent key is 0. Values are decimal integers in ASCII, as Redis writes them. A key that expires keeps its time.
     fn increment(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
         if let Some(refused) = self.work.refusal() {
             return Ok(refused);
@@ -112,7 +124,12 @@ impl Burst<'_> {
             Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
                 let text = sum.to_string();
                 let overlay = &mut self.open.overlay;
+                let expires = current.expires(overlay);
                 overlay.put(command.key, revision, text.as_bytes());
+                match expires {
+                    NEVER => self.let_expire(command.key, self.after(command.ttl_ms())),
+                    _ => overlay.last().expires = expires,
+                }
                 Ok(Outcome::number(sum))
             }
             _ => Ok(Outcome::refused(OVER_LIMIT)),

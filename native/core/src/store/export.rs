@@ -3,7 +3,7 @@
 use rocksdb::ReadOptions;
 
 use super::keys::{Rows, SPACE_BYTES};
-use super::read::ReadView;
+use super::view::ReadView;
 use super::{Applied, Scope, Store, StoreError};
 
 /// The rows of a group as of one moment, handed out piece by piece while the store goes on. Keeps the files open, and what
@@ -18,8 +18,7 @@ impl Store {
     /// Begins with the present: what is written, not what is evaluated alone. None: the group has no state here.
     pub fn export(&self, group: u32) -> Option<Export> {
         let view = self.view(group)?;
-        let [sessions, data] = view.place().rows();
-        let rest = vec![data, sessions];
+        let rest = view.place().rows().into_iter().rev().collect();
         Some(Export { view, rest })
     }
 }
@@ -35,7 +34,7 @@ impl Export {
         &self.view.place().scope
     }
 
-    /// Hands out rows, keys ascending and without their space, until `take` says true or there are no more: sessions and data,
+    /// Hands out rows, keys ascending and without their space, until `take` says true or there are no more: sessions, history, data and timers,
     /// not the applied index. True: that was all.
     pub fn rows(&mut self, take: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<bool, StoreError> {
         while let Some((from, end)) = self.rest.pop() {

@@ -6,12 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
-use super::Applied;
+use super::agenda::Agenda;
+use super::database::Database;
 use super::emptied::Emptied;
+use super::history::History;
 use super::open_burst::OpenBurst;
 use super::overlay::Overlay;
 use super::place::Place;
 use super::sessions::SessionTable;
+use super::{Applied, StoreError};
 
 /// The sessions of a group, and what is not handed to be written yet.
 pub(super) struct Front {
@@ -24,10 +27,39 @@ pub(super) struct Front {
 }
 
 impl Front {
-    pub(super) fn new(place: Arc<Place>, sessions: SessionTable, applied: Applied) -> Front {
+    /// Of a group without sessions.
+    pub(super) fn new(place: Arc<Place>, applied: Applied, history: History) -> Front {
+        Front::with(place, applied, history, SessionTable::default())
+    }
+
+    /// Of a group that stands in the database, with its agenda.
+    pub(super) fn load(
+        database: &Database,
+        place: Arc<Place>,
+        applied: Applied,
+    ) -> Result<(Front, Agenda), StoreError> {
+        let sessions = SessionTable::load(database, place.home.number())?;
+        let history = History::load(database, place.home.number())?;
+        let [.., (from, end)] = place.rows();
+        let agenda = Agenda::new(database.has_rows(&from, &end)?);
+        Ok((Front::with(place, applied, history, sessions), agenda))
+    }
+
+    fn with(
+        place: Arc<Place>,
+        applied: Applied,
+        history: History,
+        sessions: SessionTable,
+    ) -> Front {
         Front {
             place,
-            open: OpenBurst::new(applied, &sessions, Overlay::default(), Emptied::default()),
+            open: OpenBurst::new(
+                applied,
+                &sessions,
+                Overlay::default(),
+                Emptied::default(),
+                history,
+            ),
             closed: applied.index,
             sessions,
         }
@@ -45,6 +77,10 @@ pub(super) struct Fronts {
 /// Whoever replaces or removes a group sees to it that nobody evaluates it meanwhile (the engine: `ApplyQueue::exclude`).
 pub(super) struct Slot {
     front: Mutex<Front>,
+    /// Held for moments, and last.
+    pub(super) agenda: Mutex<Agenda>,
+    /// Held by whoever has taken stretches of the agenda.
+    pub(super) search: Mutex<()>,
     /// Of its open burst, as last counted.
     open_bytes: AtomicUsize,
 }
@@ -62,12 +98,14 @@ impl Fronts {
 
     pub(super) fn find_or_begin(&self, group: u32, begin: impl FnOnce() -> Front) -> Arc<Slot> {
         let mut groups = self.groups.lock();
-        let slot = groups.entry(group).or_insert_with(|| slot_of(begin()));
+        let slot = groups
+            .entry(group)
+            .or_insert_with(|| slot_of(begin(), Agenda::new(false)));
         slot.clone()
     }
 
-    pub(super) fn insert(&self, group: u32, front: Front) {
-        let replaced = self.groups.lock().insert(group, slot_of(front));
+    pub(super) fn insert(&self, group: u32, (front, agenda): (Front, Agenda)) {
+        let replaced = self.groups.lock().insert(group, slot_of(front, agenda));
         self.forget(replaced);
     }
 
@@ -119,9 +157,11 @@ impl Fronts {
     }
 }
 
-fn slot_of(front: Front) -> Arc<Slot> {
+fn slot_of(front: Front, agenda: Agenda) -> Arc<Slot> {
     Arc::new(Slot {
         open_bytes: AtomicUsize::new(0),
         front: Mutex::new(front),
+        agenda: Mutex::new(agenda),
+        search: Mutex::default(),
     })
 }

@@ -4,11 +4,15 @@
 //! store      one database: open, evaluate, write, read, scan, flush
 //! ├── burst        evaluates consecutive records, in log order
 //! │   ├── evaluate, transact, delete_range   what each command does
+//! │   ├── current                            what a key holds by now
+//! │   ├── expiry, locks                      what lasts for a time
+//! │   ├── recording                          what goes into the history
 //! │   ├── work                               what a record may cost
 //! │   └── rows, answers                      results
 //! ├── open_burst   what is evaluated and not yet handed to be written
 //! │   ├── overlay                            what it has done to keys
 //! │   ├── drafts                             what it has done to sessions
+//! │   ├── history                            the last changes, for watchers
 //! │   ├── emptied                            ranges in which nothing is left
 //! │   └── representation                     all of it, as one WriteBatch
 //! ├── sessions     the session table and its stored form
@@ -19,7 +23,9 @@
 //! │   └── place, spaces                      which keys a group has, and where its rows stand
 //! ├── state, log_base, unowned               a group as it is stored, where its log begins, what nobody has any more
 //! ├── inspect                                what a closed store holds
-//! ├── read, scan, views                      one snapshot, two tiers, pinned views
+//! ├── read, scan, view, views                one snapshot, two tiers, pinned views
+//! ├── changes                                pages of the history
+//! ├── expired, agenda                        finds keys whose time is over
 //! ├── digest                                 the whole state, to compare replicas by
 //! └── database, compactions, keys, options, error   RocksDB itself
 //! ```
@@ -31,9 +37,12 @@
 //! Everything that a record changes, sessions and applied index included, is in one WriteBatch without RocksDB's own
 //! log: the Raft log is the log, and what a crash takes from the memtable is applied again. Closing is a crash.
 
+mod agenda;
 mod answers;
 mod burst;
+mod changes;
 mod compactions;
+mod current;
 mod database;
 mod delete_range;
 mod digest;
@@ -42,11 +51,15 @@ mod emptied;
 mod encode;
 mod error;
 mod evaluate;
+mod expired;
+mod expiry;
 mod export;
 mod flush;
 mod fronts;
+mod history;
 mod inspect;
 mod keys;
+mod locks;
 mod log_base;
 mod open_burst;
 mod options;
@@ -55,6 +68,7 @@ mod place;
 mod published;
 mod read;
 mod recent;
+mod recording;
 mod removal;
 mod replace;
 mod representation;
@@ -70,6 +84,7 @@ mod store;
 mod transact;
 mod union;
 mod unowned;
+mod view;
 mod views;
 mod work;
 mod writing;
@@ -80,8 +95,9 @@ pub use inspect::{StoredGroup, inspect_store};
 pub use log_base::LogBase;
 pub use options::{Compression, MemoryDisk, StoreLimits, StoreOptions};
 pub use place::Scope;
-pub use read::{Peek, ReadView, Tier};
+pub use read::{Peek, Tier};
 pub use replace::Successor;
 pub use split::Birth;
 pub use status::StoreStatus;
 pub use store::{Applied, ApplyMode, Store};
+pub use view::ReadView;

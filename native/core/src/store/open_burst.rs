@@ -6,6 +6,7 @@
 use super::Applied;
 use super::drafts::Drafts;
 use super::emptied::Emptied;
+use super::history::{Head, History};
 use super::overlay::{self, Overlay};
 use super::representation::Representation;
 use super::rows::Rows;
@@ -15,6 +16,9 @@ use crate::command::{BatchView, Split};
 #[derive(Default)]
 pub(super) struct OpenBurst {
     pub(super) overlay: Overlay,
+    /// When keys are to be looked at again: the revision of each write is that log time.
+    pub(super) timers: Overlay,
+    pub(super) history: History,
     pub(super) drafts: Drafts,
     pub(super) emptied: Emptied,
     /// The last record, of this burst or of those before.
@@ -27,7 +31,8 @@ pub(super) struct OpenBurst {
 
 /// Where a call of evaluate began.
 pub(super) struct Mark {
-    overlay: overlay::Mark,
+    keys: [overlay::Mark; 2],
+    history: Head,
     applied: Applied,
     stored_bytes: usize,
 }
@@ -39,9 +44,12 @@ impl OpenBurst {
         table: &SessionTable,
         overlay: Overlay,
         emptied: Emptied,
+        history: History,
     ) -> OpenBurst {
         OpenBurst {
             overlay,
+            timers: Overlay::default(),
+            history,
             drafts: Drafts::new(table),
             emptied,
             applied,
@@ -57,7 +65,10 @@ impl OpenBurst {
 
     /// What it holds in memory, about.
     pub(super) fn bytes(&self) -> usize {
-        self.overlay.held_bytes() + self.stored_bytes
+        self.overlay.held_bytes()
+            + self.timers.held_bytes()
+            + self.history.new_bytes()
+            + self.stored_bytes
     }
 
     /// What came of a batch that the drafts have let through.
@@ -68,11 +79,22 @@ impl OpenBurst {
         }
     }
 
+    /// Where a command begins that may have to be undone.
+    pub(super) fn mark_keys(&self) -> [overlay::Mark; 2] {
+        [self.overlay.mark(), self.timers.mark()]
+    }
+
+    pub(super) fn undo_keys(&mut self, [data, timers]: [overlay::Mark; 2]) {
+        self.overlay.undo(data);
+        self.timers.undo(timers);
+    }
+
     pub(super) fn begin(&mut self) -> Mark {
         self.drafts.begin();
         self.emptied.begin();
         Mark {
-            overlay: self.overlay.mark(),
+            keys: self.mark_keys(),
+            history: self.history.head(),
             applied: self.applied,
             stored_bytes: self.stored_bytes,
         }
@@ -82,13 +104,14 @@ impl OpenBurst {
     pub(super) fn undo(&mut self, mark: Mark) {
         self.drafts.undo();
         self.emptied.undo();
-        self.overlay.undo(mark.overlay);
+        self.undo_keys(mark.keys);
+        self.history.undo(mark.history);
         self.applied = mark.applied;
         self.split = None; // whoever finds one in the burst does not begin
         self.stored_bytes = mark.stored_bytes;
     }
 
-    /// Adds the sessions to `batch`; the table takes them over. State and data are left to the caller.
+    /// Adds history and sessions to `batch`; the table takes these over. State, data and timers are left to the caller.
     /// `spare`: a clear overlay for the burst that follows, which is what comes back first.
     pub(super) fn close(
         mut self,
@@ -99,7 +122,8 @@ impl OpenBurst {
     ) -> (OpenBurst, Overlay) {
         self.drafts.close(table, home, batch);
         self.emptied.close(&mut self.overlay);
-        let next = OpenBurst::new(self.applied, table, spare, self.emptied);
+        self.history.close(home, batch);
+        let next = OpenBurst::new(self.applied, table, spare, self.emptied, self.history);
         (next, self.overlay)
     }
 }

@@ -12,10 +12,12 @@ use std::ops::Bound;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
+use super::keys::{NEVER, Stored};
+
 /// No earlier write.
 const NONE: u32 = u32::MAX;
 /// What a write costs besides its key and value, in memory and in a WriteBatch.
-const WRITE_BYTES: usize = 32;
+const WRITE_BYTES: usize = 48;
 /// More than this is not kept for the next burst.
 const KEEP_BYTES: usize = 16 * 1024 * 1024;
 const KEEP_WRITES: usize = 256 * 1024;
@@ -44,6 +46,11 @@ pub(super) struct Write {
     key: Span,
     pub(super) revision: u64,
     pub(super) value: Value,
+    /// Log time.
+    pub(super) expires: u64,
+    /// For the history: why it was written, and whether the value is the one that was there.
+    pub(super) cause: u8,
+    pub(super) is_touch: bool,
     /// The write before this one whose key has the same hash. Known once the write is indexed.
     previous: u32,
 }
@@ -141,8 +148,25 @@ impl Overlay {
             key,
             revision,
             value,
+            expires: NEVER,
+            cause: 0,
+            is_touch: false,
             previous: NONE,
         });
+    }
+
+    /// The write that was just made, for what more there is to say of it.
+    pub(super) fn last(&mut self) -> &mut Write {
+        self.writes.last_mut().expect("a write was just made")
+    }
+
+    #[inline]
+    pub(super) fn left_by(&self, write: &Write) -> Option<Stored<'_>> {
+        Some(Stored {
+            revision: write.revision,
+            expires: write.expires,
+            bytes: self.resolve(write.value)?,
+        })
     }
 
     /// What it holds in memory, about: no less than its writes will take in a WriteBatch. Appends to one value share its bytes.
@@ -280,10 +304,11 @@ fn hash(key: &[u8]) -> u64 {
 pub(super) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
-    /// The position of the last write of `key`, and whether it left an entry. `key` has a write.
-    pub(super) fn last(&self, key: &[u8]) -> (usize, bool) {
+    /// The position of the last write of `key`, and whether it has left an entry that lives at `time`. `key` has a write.
+    pub(super) fn last(&self, key: &[u8], time: u64) -> (usize, bool) {
         let at = self.0.lookup(key).expect("a key with a write");
-        (at, !matches!(self.0.writes[at].value, Value::Absent))
+        let left = self.0.left_by(&self.0.writes[at]);
+        (at, left.is_some_and(|stored| stored.expires > time))
     }
 }
 

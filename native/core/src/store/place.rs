@@ -3,7 +3,7 @@
 //! A split leaves both halves in one space, told apart by their keys. So a group has two spaces: the one of its data, which it may
 //! share, and its home, where its sessions are.
 
-use super::keys::{Rows, data_rows, session_rows};
+use super::keys::{Rows, keyed_rows, session_rows};
 use super::spaces::Space;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{BatchView, Command, kind};
@@ -43,6 +43,7 @@ impl Scope {
     fn names(&self, command: &Command<'_>) -> bool {
         match command.kind {
             kind::TRANSACT | kind::REGISTER => true, // without a key
+            kind::EXPIRE if command.key.is_empty() => true,
             kind::DELETE_RANGE => self.covers(command.key, command.value),
             _ => self.contains(command.key),
         }
@@ -103,10 +104,10 @@ impl Place {
         [&self.data, &self.home].contains(&space)
     }
 
-    /// The ranges of RocksDB's keys in which the group's rows stand: sessions, then data.
-    pub(super) fn rows(&self) -> [Rows; 2] {
-        let data = data_rows(self.data.number(), &self.scope);
-        [session_rows(self.home.number()), data]
+    /// The ranges of RocksDB's keys in which the group's rows stand: sessions and history, data, timers.
+    pub(super) fn rows(&self) -> [Rows; 3] {
+        let [data, timers] = keyed_rows(self.data.number(), &self.scope);
+        [session_rows(self.home.number()), data, timers]
     }
 }
 

@@ -78,13 +78,18 @@ impl Published {
             applied,
             place,
             off,
+            ..
         } = closed;
         let progress = self.groups.entry(group).or_default();
         (progress.place, progress.applied) = (place, applied);
         self.unflushed.insert(group);
         match off {
             None => {}
-            Some(Off::Given(space, rows)) => self.leave(&space, rows, false),
+            Some(Off::Given(space, given)) => {
+                for rows in given {
+                    self.leave(&space, rows, false);
+                }
+            }
             Some(Off::Made(place, birth)) => {
                 let progress = Progress {
                     place,
@@ -111,8 +116,9 @@ impl Published {
 
     /// The same of all rows that a group had there; that is on disk.
     pub(super) fn leave_place(&mut self, place: &Place) {
-        let [sessions, data] = place.rows();
+        let [sessions, data, timers] = place.rows();
         self.leave(&place.home, sessions, true);
         self.leave(&place.data, data, true);
+        self.leave(&place.data, timers, true);
     }
 }

@@ -1,18 +1,13 @@
 //! Point reads over one snapshot.
 
-use std::sync::Arc;
-
-use rocksdb::{
-    DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind, ReadOptions, Snapshot,
-};
+use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
 use rustc_hash::FxHashMap;
 
-use super::database::{Database, snapshot_options};
 use super::encode::{ReadResultWriter, Seen};
-use super::keys::{PREFIX_BYTES, data_prefix, open_value};
-use super::place::Place;
+use super::keys::{PREFIX_BYTES, Stored, data_prefix};
+use super::published::Progress;
 use super::recent::{RecentValues, hash};
-use super::{Applied, Store, StoreError};
+use super::{ReadView, Store, StoreError};
 use crate::command::{ReadRequest, parse_read};
 
 /// Fetched at once: RocksDB looks into filters and blocks of a batch together, and pins at most so many values.
@@ -39,126 +34,7 @@ pub enum Peek {
     NotInMemory,
 }
 
-/// One state of one group, unchanged as long as it is held. Clones share it, also across threads.
-#[derive(Clone)]
-pub struct ReadView(Arc<ViewState>);
-
-struct ViewState {
-    snapshot: PinnedSnapshot,
-    group: u32,
-    place: Arc<Place>,
-    applied: Applied,
-    /// The snapshot's sequence number.
-    number: u64,
-}
-
-/// A snapshot together with the database it is of. Fields are dropped in this order.
-pub(super) struct PinnedSnapshot {
-    memory: ReadOptions,
-    all: ReadOptions,
-    snapshot: Snapshot<'static>,
-    database: Arc<Database>,
-}
-
-impl PinnedSnapshot {
-    pub(super) fn sequence_number(&self) -> u64 {
-        self.snapshot.sequence_number()
-    }
-}
-
-impl ReadView {
-    pub(super) fn pin(database: &Arc<Database>) -> PinnedSnapshot {
-        let database = Arc::clone(database);
-        let snapshot = database.db.snapshot();
-        // SAFETY: the snapshot borrows `database.db` for longer than the compiler can see.
-        // Claim:   the reference within `snapshot` is valid until `snapshot` is dropped.
-        // Why:     it points into the allocation of the `Arc`, which moving the `Arc` does not move, and which lives at
-        //          least as long as the clone in `database`, the field that is dropped last.
-        // Rests:   the order of the fields of `PinnedSnapshot`; `snapshot` is private and never handed out as 'static.
-        // Checked: `store_reads.rs`, a view that outlives its store.
-        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        let (memory, all) = snapshot_options(&snapshot);
-        PinnedSnapshot {
-            memory,
-            all,
-            snapshot,
-            database,
-        }
-    }
-
-    pub(super) fn new(
-        snapshot: PinnedSnapshot,
-        group: u32,
-        place: Arc<Place>,
-        applied: Applied,
-    ) -> ReadView {
-        ReadView(Arc::new(ViewState {
-            number: snapshot.sequence_number(),
-            snapshot,
-            group,
-            place,
-            applied,
-        }))
-    }
-
-    /// Every command up to it is contained, and none beyond.
-    pub fn revision(&self) -> u64 {
-        self.0.applied.revision
-    }
-
-    /// The last record that is contained.
-    pub(super) fn applied(&self) -> Applied {
-        self.0.applied
-    }
-
-    pub fn group(&self) -> u32 {
-        self.0.group
-    }
-
-    /// Where the group's rows stand, and which they are.
-    pub(super) fn place(&self) -> &Place {
-        &self.0.place
-    }
-
-    /// `NotHere`: another group has some of these keys, or rows of this kind.
-    fn check(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
-        match self.place().has_keys(request.system, request.keys()) {
-            true => Ok(()),
-            false => Err(StoreError::NotHere),
-        }
-    }
-
-    pub(super) fn snapshot(&self) -> &Snapshot<'_> {
-        &self.0.snapshot.snapshot
-    }
-
-    pub(super) fn database(&self) -> &Database {
-        &self.0.snapshot.database
-    }
-}
-
 impl Store {
-    /// One snapshot of the present, with the revision that it contains. For the reads of one turn: keep it while any of
-    /// them is under way, also on another thread, then drop it.
-    ///
-    /// One that was made before the group's state was replaced goes on to see the old one. None: the group has no state here, which is
-    /// not to be taken for an empty one.
-    pub fn view(&self, group: u32) -> Option<ReadView> {
-        let published = self.published.lock();
-        let snapshot = ReadView::pin(&self.database);
-        let number = snapshot.sequence_number();
-        let pending = published.pending.as_ref();
-        let seen = pending.filter(|pending| number >= pending.visible_from);
-        let (place, applied) = match seen.and_then(|pending| pending.of(group)) {
-            Some(written) => written,
-            None => {
-                let state = published.state(group)?;
-                (state.place.clone(), state.applied)
-            }
-        };
-        Some(ReadView::new(snapshot, group, place, applied))
-    }
-
     /// Answers a `ReadBatch`: appends a `ReadResult` to `out`, without padding.
     ///
     /// False: something is not in memory (`Tier::Memory` only); nothing was appended. Values that would make the reply
@@ -207,9 +83,9 @@ impl Store {
     /// The value of one key as it is now, appended to `out`. Memory only, no snapshot.
     pub fn peek(&self, group: u32, key: &[u8], out: &mut Vec<u8>) -> Result<Peek, StoreError> {
         let state = self.published.lock().state(group).cloned();
-        let place = state.map(|state| state.place); // held until the value is read
-        let has_key = |place: &Arc<Place>| place.has_keys(false, std::iter::once(key));
-        let Some(place) = place.filter(has_key) else {
+        let has_key = |state: &Progress| state.place.has_keys(false, std::iter::once(key));
+        // The place is held until the value is read.
+        let Some(Progress { place, applied, .. }) = state.filter(has_key) else {
             return Ok(Peek::NotInMemory);
         };
         let key = [&data_prefix(place.data.number())[..], key].concat();
@@ -217,8 +93,11 @@ impl Store {
             Ok(None) => Ok(Peek::Absent),
             Err(StoreError::Busy) => Ok(Peek::NotInMemory),
             Err(error) => Err(error),
-            Ok(Some(stored)) => {
-                out.extend_from_slice(open_value(&stored)?.1);
+            Ok(Some(row)) => {
+                let Some(stored) = Stored::open_at(&row, applied.time)? else {
+                    return Ok(Peek::Absent);
+                };
+                out.extend_from_slice(stored.bytes);
                 Ok(Peek::Found)
             }
         }
@@ -237,7 +116,7 @@ fn from_memory(
     room: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
-    let number = view.0.number;
+    let number = view.number();
     let mut answer = Answer::new(view, request, out);
     let mut recent = recent.look();
     let mut stored_key = data_prefix(view.place().data.number()).to_vec();
@@ -255,7 +134,7 @@ fn from_memory(
         if known.is_some() || *room == 0 {
             return Ok(false);
         }
-        let options = &view.0.snapshot.memory;
+        let options = view.in_memory();
         let Some(found) = in_memory(view.database().db.get_pinned_opt(&stored_key, options))?
         else {
             return Ok(false);
@@ -285,7 +164,7 @@ fn from_anywhere(
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
     let db = &view.database().db;
-    let options = &view.0.snapshot.all;
+    let options = view.anywhere();
     let family = db
         .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
         .ok_or_else(|| StoreError::damaged("no default column family"))?;
@@ -334,6 +213,7 @@ fn from_anywhere(
 struct Answer<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
+    time: u64,
 }
 
 impl<'o> Answer<'o> {
@@ -341,18 +221,19 @@ impl<'o> Answer<'o> {
         Answer {
             writer: ReadResultWriter::new(out, view.revision(), request.count()),
             no_values: request.no_values,
+            time: view.applied().time,
         }
     }
 
     /// Takes the stored value of the next key.
-    fn add(&mut self, stored: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
+    fn add(&mut self, row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
+        let stored = row.map_or(Ok(None), |row| Stored::open_at(row, self.time))?;
         let Some(stored) = stored else {
             self.writer.absent();
             return Ok(None);
         };
-        let (revision, value) = open_value(stored)?;
-        let value = (!self.no_values).then_some(value);
-        Ok(Some(self.writer.present(revision, value)))
+        let value = (!self.no_values).then_some(stored.bytes);
+        Ok(Some(self.writer.present(stored.revision, value)))
     }
 }
 

@@ -17,7 +17,6 @@ use super::keys::{METADATA, check_row, group_of_note, installed_key, standing};
 use super::place::Place;
 use super::published::Progress;
 use super::representation::Representation;
-use super::sessions::SessionTable;
 use super::spaces::{Left, Space};
 use super::split::put_state;
 use super::writing::Closed;
@@ -88,9 +87,8 @@ impl Store {
         let Successor { data, home } = successor.clone();
         let place = Arc::new(Place::new(data, home, scope));
         self.write_state(group, &place, applied, note)?;
-        let sessions = SessionTable::load(&self.database, place.home.number())?;
+        let front = Front::load(&self.database, place.clone(), applied)?;
         writing.closed.clear();
-        let front = Front::new(place.clone(), sessions, applied);
         self.fronts.insert(group, front);
         let mut published = self.published.lock();
         published.births.retain(|birth| birth.group != group);

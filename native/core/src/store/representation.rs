@@ -11,8 +11,8 @@
 
 use rocksdb::WriteBatch;
 
-use super::keys::{PREFIX_BYTES, Prefix, value_header};
-use super::overlay::{Overlay, Value};
+use super::keys::{PREFIX_BYTES, Prefix, Stored};
+use super::overlay::Overlay;
 use super::recent::hash;
 
 const HEADER_BYTES: usize = 12;
@@ -77,6 +77,12 @@ impl Representation {
     }
 
     #[inline]
+    pub(super) fn put_value(&mut self, prefix: &Prefix, key: &[u8], value: Stored<'_>) {
+        let (header, length) = value.header();
+        self.put(prefix, key, &header[..length], value.bytes);
+    }
+
+    #[inline]
     pub(super) fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
         self.deletions += 1;
         self.record(TAG_DELETE, prefix, key);
@@ -123,12 +129,9 @@ impl Representation {
             stored_key.truncate(PREFIX_BYTES);
             stored_key.extend_from_slice(key);
             self.hashes.push(hash(&stored_key));
-            match write.value {
-                Value::Absent => self.delete(prefix, key),
-                value => {
-                    let bytes = overlay.resolve(value).expect("present");
-                    self.put(prefix, key, &value_header(write.revision), bytes);
-                }
+            match overlay.left_by(write) {
+                None => self.delete(prefix, key),
+                Some(value) => self.put_value(prefix, key, value),
             }
         }
         self.order = order;

@@ -1,10 +1,8 @@
 //! Ordered scans, a page at a time, both ways.
 
-use rocksdb::ReadOptions;
-
 use super::encode::{PageHead, PageWriter};
-use super::keys::{PREFIX_BYTES, data_end, data_prefix, open_value};
-use super::read::ReadView;
+use super::keys::{PREFIX_BYTES, Stored, range_rows};
+use super::view::ReadView;
 use super::{Store, StoreError};
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ScanPlan, parse_scan};
@@ -80,21 +78,22 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
-    let mut entries = view.database().db.raw_iterator_opt(range(view, plan));
+    let mut entries = view.rows(range_rows(place.data.number(), plan.first, plan.end));
     if plan.reverse {
         entries.seek_to_last()
     } else {
         entries.seek_to_first()
     }
-    while let Some((key, stored)) = entries.item() {
-        let key = &key[PREFIX_BYTES..];
-        let (revision, value) = open_value(stored)?;
-        let value = if plan.keys_only { &[] } else { value };
-        let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
-        if page.count() == plan.limit || !fits {
-            return Ok((page, true));
+    while let Some((key, row)) = entries.item() {
+        if let Some(stored) = Stored::open_at(row, view.applied().time)? {
+            let key = &key[PREFIX_BYTES..];
+            let value = if plan.keys_only { &[] } else { stored.bytes };
+            let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
+            if page.count() == plan.limit || !fits {
+                return Ok((page, true));
+            }
+            page.push(key, stored.revision, value);
         }
-        page.push(key, revision, value);
         if plan.reverse {
             entries.prev()
         } else {
@@ -103,17 +102,4 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
     }
     entries.status()?;
     Ok((page, false))
-}
-
-fn range(view: &ReadView, plan: &ScanPlan<'_>) -> ReadOptions {
-    let space = view.place().data.number();
-    let prefix = data_prefix(space);
-    let mut options = ReadOptions::default();
-    options.set_snapshot(view.snapshot());
-    options.set_iterate_lower_bound([&prefix[..], plan.first].concat());
-    options.set_iterate_upper_bound(match plan.end {
-        [] => data_end(space).to_vec(),
-        end => [&prefix[..], end].concat(),
-    });
-    options
 }

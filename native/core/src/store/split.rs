@@ -17,7 +17,8 @@
 use std::sync::Arc;
 
 use super::burst::Burst;
-use super::keys::{METADATA, Rows, data_rows, installed_key, state_key};
+use super::history::change;
+use super::keys::{METADATA, Rows, installed_key, keyed_rows, state_key};
 use super::log_base::LogBase;
 use super::place::Place;
 use super::published::Published;
@@ -50,7 +51,7 @@ pub(super) enum Off {
     /// They make another group.
     Made(Arc<Place>, Birth),
     /// Another replica of that group is here, or was: the rows go.
-    Given(Space, Rows),
+    Given(Space, [Rows; 2]),
 }
 
 impl Burst<'_> {
@@ -58,8 +59,11 @@ impl Burst<'_> {
     pub(super) fn split(&mut self, payload: &[u8]) {
         let (group, scope) = (self.context.group, &self.context.place.scope);
         let split = Split::decode(payload);
-        self.open.split =
-            split.filter(|split| split.group != group && scope.split(&split.key).is_some());
+        let split = split.filter(|split| split.group != group && scope.split(&split.key).is_some());
+        if let Some(split) = &split {
+            self.announce(change::SPLIT, split.group.into(), &split.key, &[]);
+        }
+        self.open.split = split;
     }
 }
 
@@ -80,7 +84,7 @@ impl Published {
         let is_known =
             self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
         let off = if is_known {
-            let rows = data_rows(place.data.number(), &off);
+            let rows = keyed_rows(place.data.number(), &off);
             Off::Given(place.data.clone(), rows)
         } else {
             let home = self.spaces.draw();

@@ -27,11 +27,11 @@ use super::burst::{Burst, Context};
 use super::database::Database;
 use super::digest::Digested;
 use super::fronts::{Front, Fronts};
+use super::history::History;
 use super::options::StoreLimits;
 use super::place::Place;
 use super::published::{Progress, Published};
 use super::recent::RecentValues;
-use super::sessions::SessionTable;
 use super::spaces::{Left, Space};
 use super::state::{groups_of, tombstones_of};
 use super::status::{StoreStatus, status};
@@ -109,13 +109,12 @@ impl Store {
         let fronts = Fronts::default();
         let mut spaces: FxHashMap<u32, Space> = FxHashMap::default();
         for (group, state) in groups {
-            let sessions = SessionTable::load(&database, state.home)?;
             let [data, home] = [state.data, state.home].map(|number| {
                 let found = || published.spaces.found(number);
                 spaces.entry(number).or_insert_with(found).clone()
             });
             let (place, applied) = (Arc::new(Place::new(data, home, state.scope)), state.applied);
-            fronts.insert(group, Front::new(place.clone(), sessions, applied));
+            fronts.insert(group, Front::load(&database, place.clone(), applied)?);
             let progress = Progress {
                 place,
                 applied,
@@ -179,7 +178,7 @@ impl Store {
     ) -> Result<Applied, StoreError> {
         let slot = self.fronts.find_or_begin(group, || {
             let place = self.published.lock().begin(group);
-            Front::new(place, SessionTable::default(), Applied::default())
+            Front::new(place, Applied::default(), History::default())
         });
         let front = &mut *slot.lock();
         if front.open.split.is_some() {
@@ -196,6 +195,7 @@ impl Store {
         };
         let before = results.len();
         let mark = front.open.begin();
+        let timers = front.open.timers.writes().len();
         let mut burst = Burst::new(context, &mut front.open);
         let done = caught(|| {
             while !burst.is_large(results.len() - before) {
@@ -218,6 +218,9 @@ impl Store {
             return Err(error);
         }
         self.fronts.count(&slot, front.open.bytes());
+        slot.agenda
+            .lock()
+            .evaluated(&front.open.timers.writes()[timers..]);
         Ok(front.open.applied)
     }
 

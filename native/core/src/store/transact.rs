@@ -14,7 +14,7 @@ impl Burst<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let row = self.rows.transaction();
-        let (mark, data) = (self.open.overlay.mark(), self.rows.data().len());
+        let (mark, data) = (self.open.mark_keys(), self.rows.data().len());
         let (mut conditions, mut failed, mut operations) = (0, 0, 0);
         let mut outcome = Outcome::DONE;
         for part in parts.by_ref().take(command.parts as usize) {
@@ -39,7 +39,7 @@ impl Burst<'_> {
         if outcome.status == OK {
             outcome = Outcome::DONE;
         } else {
-            self.open.overlay.undo(mark);
+            self.open.undo_keys(mark);
         }
         self.rows.patch_transaction(row, failed, outcome);
         Ok(())

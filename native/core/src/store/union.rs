@@ -4,11 +4,13 @@
 //! were opened in, and other groups have given out the same numbers. So only those stay whose group goes on under its number: whoever
 //! repeats a write of another one hears that its session has expired, and never that it is somebody else's, or that the write is new.
 
-use rocksdb::ReadOptions;
-
-use super::keys::{METADATA, data_rows, installed_key, state_key};
+use super::keys::{
+    METADATA, PREFIX_BYTES, Stored, data_prefix, installed_key, keyed_rows, state_key,
+};
 use super::representation::Representation;
 use super::{Applied, Scope, Store, StoreError, Successor};
+
+const BATCH_BYTES: usize = 1024 * 1024;
 
 impl Applied {
     /// As far as both: no index, term or revision of either comes again behind it.
@@ -38,21 +40,38 @@ impl Store {
             false => self.published.lock().spaces.draw(),
         };
         let data = whole.data.clone();
-        let (from, end) = data_rows(data.number(), scope);
-        if self.has_rows(&from, &end)? {
-            self.database.clear_rows(&from, &end)?;
+        for (from, end) in keyed_rows(data.number(), scope) {
+            if self.database.has_rows(&from, &end)? {
+                self.database.clear_rows(&from, &end)?;
+            }
         }
         Ok(Successor { data, home })
     }
 
-    fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end);
-        let mut rows = self.database.db.raw_iterator_opt(options);
-        rows.seek_to_first();
-        rows.status()?;
-        Ok(rows.valid())
+    /// Each shard has a log time of its own. Gives the keys of this one as long to live from `time` on as they have now.
+    fn carry_over(&self, group: u32, time: u64) -> Result<(), StoreError> {
+        let view = self.view(group).ok_or(StoreError::NotHere)?;
+        let later = time - view.applied().time;
+        let space = view.place().data.number();
+        let [.., timers] = view.place().rows();
+        let mut timers = view.rows(timers);
+        timers.seek_to_first();
+        let mut batch = Representation::default();
+        while later > 0 && timers.valid() {
+            batch.clear();
+            while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
+                let key = &key[PREFIX_BYTES..];
+                // Its timer stays: one that is early is set anew when it is due.
+                if let Some(row) = view.get(&data_prefix(space), key)? {
+                    let stored = Stored::open(&row)?;
+                    let expires = stored.expires.saturating_add(later);
+                    batch.put_value(&data_prefix(space), key, Stored { expires, ..stored });
+                }
+                timers.next();
+            }
+            self.database.write(batch.finish(), false)?;
+        }
+        Ok(timers.status()?)
     }
 
     /// From here on `group` has all that stands in `whole`, and there is no other group, nor was there ever one. Close the store then.
@@ -60,6 +79,9 @@ impl Store {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
         let applied = applied.reduce(Applied::with).unwrap_or_default();
+        for shard in &groups {
+            self.carry_over(*shard, applied.time)?;
+        }
         let mut batch = Representation::default();
         batch.clear();
         for other in groups.into_iter().filter(|other| *other != group) {

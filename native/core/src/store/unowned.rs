@@ -4,7 +4,7 @@ use rocksdb::DB;
 use rustc_hash::FxHashSet;
 
 use super::StoreError;
-use super::keys::{Rows, SPACE_BYTES, data_rows, session_rows, space_end};
+use super::keys::{Rows, SPACE_BYTES, keyed_rows, session_rows, space_end};
 use super::state::State;
 
 /// Spaces with rows that nobody has; with the range in which they stand, where others have rows in the same space. Costs a look
@@ -16,7 +16,11 @@ pub(super) fn unowned(
     let states = groups.iter().map(|(_, state)| state);
     let spaces: FxHashSet<u32> = states.clone().flat_map(|s| [s.data, s.home]).collect();
     let mut owned: Vec<Rows> = states
-        .flat_map(|s| [session_rows(s.home), data_rows(s.data, &s.scope)])
+        .flat_map(|s| {
+            keyed_rows(s.data, &s.scope)
+                .into_iter()
+                .chain([session_rows(s.home)])
+        })
         .collect();
     owned.sort_unstable();
     let mut found = Vec::new();

@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 
 use super::StoreError;
 use super::options::StoreLimits;
-use super::read::ReadView;
+use super::view::ReadView;
 
 /// Of an id: JavaScript holds them exactly. 0 and 1 mean something else.
 const ID_BITS: u32 = 53;

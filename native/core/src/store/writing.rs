@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::agenda::Agenda;
 use super::fronts::Front;
-use super::keys::data_prefix;
+use super::history::History;
+use super::keys::{NEVER, data_prefix, timer_prefix};
 use super::overlay::Overlay;
 use super::place::Place;
 use super::published::Pending;
 use super::representation::Representation;
-use super::sessions::SessionTable;
 use super::split::{Off, Parted, put_birth, put_state};
 use super::{Applied, Store, StoreError};
 
@@ -29,6 +30,9 @@ pub(super) struct Closed {
     pub(super) place: Arc<Place>,
     /// What the group parts with.
     pub(super) off: Option<Off>,
+    /// With which the group begins that is made of that.
+    history: History,
+    timers: Overlay,
 }
 
 impl Closed {
@@ -60,7 +64,7 @@ impl Store {
 
     /// Closes the group's open burst, if there is anything in it, and adds it to the batch. From here on, records are evaluated into the next one.
     fn close(&self, group: u32, writing: &mut Writing) {
-        let (before, closed, overlay) = {
+        let (before, mut closed, overlay) = {
             let Some(slot) = self.fronts.find(group) else {
                 return;
             };
@@ -77,6 +81,8 @@ impl Store {
                 off
             });
             put_state(&mut writing.batch, group, &front.place, applied);
+            let (timers, history) = (std::mem::take(&mut open.timers), open.history.of_part());
+            slot.agenda.lock().closed();
             let spare = std::mem::take(&mut writing.spare);
             let (next, overlay) = open.close(
                 &mut front.sessions,
@@ -92,14 +98,21 @@ impl Store {
                 applied,
                 place: front.place.clone(),
                 off,
+                history,
+                timers,
             };
             (before, closed, overlay)
         };
         if let Some(Off::Made(place, birth)) = &closed.off {
             put_birth(&mut writing.batch, place, birth);
+            closed
+                .history
+                .close(place.home.number(), &mut writing.batch);
         }
         let prefix = data_prefix(before.data.number());
         writing.batch.overlay(&prefix, &overlay);
+        let prefix = timer_prefix(before.data.number());
+        writing.batch.overlay(&prefix, &closed.timers);
         writing.closed.push(closed);
         writing.spare = overlay;
         writing.spare.clear();
@@ -156,11 +169,15 @@ impl Store {
     }
 
     /// Everybody sees what was written, all of it at once; and the groups that it has made.
-    fn publish(&self, closed: Vec<Closed>) {
-        for Closed { off, .. } in &closed {
-            if let Some(Off::Made(place, birth)) = off {
-                let front = Front::new(place.clone(), SessionTable::default(), birth.applied);
-                self.fronts.insert(birth.group, front);
+    fn publish(&self, mut closed: Vec<Closed>) {
+        for closed in &mut closed {
+            let slot = self.fronts.find(closed.group);
+            let due_at = slot.map_or(NEVER, |slot| slot.agenda.lock().written(&closed.timers));
+            if let Some(Off::Made(place, birth)) = &closed.off {
+                let history = std::mem::take(&mut closed.history);
+                let front = Front::new(place.clone(), birth.applied, history);
+                self.fronts
+                    .insert(birth.group, (front, Agenda::new(due_at != NEVER)));
             }
         }
         let mut published = self.published.lock();

@@ -7,16 +7,22 @@ import * as flatbuffers from 'flatbuffers';
 /**
  * One command, or one part of a transaction. 24 bytes.
  *
- * kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register;
+ * kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire, 10 keep,
+ *       11 lock, 12 renew, 13 unlock;
  *       parts of a transaction, right behind its header, conditions first: 16 revisionIs, 17 valueIs, 18 exists,
  *       19 absent, then operations of the kinds 1 to 4.
  * flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
  *        with a limit).
  * parts: transact only: how many part headers follow, at least 1; 0 elsewhere.
  * number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
- *         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. Else 0.
- * Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, increment, transact,
- * register, revisionIs, exists and absent.
+ *         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
+ *         ever (not of locks). Else 0.
+ * Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, transact, register,
+ * touch, expire, keep, revisionIs, exists and absent.
+ * increment: value = nothing, or a time to live in ms for a key that has none, u64.
+ * expire: deletes the key if its time is over. Without a key it does nothing, and its record tells the time.
+ * keep: the group of this key keeps a history of its changes for the next minutes.
+ * lock, renew, unlock: value = 16 bytes that name the request; in lock the holder's value follows.
  * deleteRange: key = first key (inclusive, empty = the first of all), value = end (exclusive, empty = none).
  */
 export class CommandHeader {

@@ -18,7 +18,10 @@ import * as flatbuffers from 'flatbuffers';
  *        conditions.
  * revision: of the entry that is present; else 0.
  * number: append: the new length. increment: the new value. deleteRange: the number of keys deleted. transact of
- *         status 2 or 3: the position of the failing operation among the operations.
+ *         status 2 or 3: the position of the failing operation among the operations. touch, unlock: 1 done,
+ *         0 no such key or holder. lock, renew: the token, 0 = not held.
+ * keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
+ * | group u32 | cluster, 16 bytes | the key behind the group's last … |.
  */
 export class CommandResult {
   bb: flatbuffers.ByteBuffer|null = null;

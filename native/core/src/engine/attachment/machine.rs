@@ -143,6 +143,29 @@ impl Attachment {
         })
     }
 
+    /// One page of the group's history, as an answer under `tag`.
+    pub fn changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
+        let request = request.to_vec();
+        self.ask(Request::Changes { group, request }, tag)
+    }
+
+    /// See `Store::expired`; as an answer under `tag`.
+    pub fn expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.ask(Request::Expired { group }, tag)
+    }
+
+    fn ask(&self, request: Request, tag: u32) -> Result<(), EngineError> {
+        self.live(|core| {
+            core.reading.ask(request, tag, &self.queues);
+            Ok(())
+        })
+    }
+
+    /// See `Store::due_at`.
+    pub fn due_at(&self, group: u32) -> Result<Option<u64>, EngineError> {
+        self.with(|core| Ok(core.store.due_at(group)))
+    }
+
     pub fn close_view(&self, view: u64) -> Result<(), EngineError> {
         self.with(|core| {
             core.store.close_view(view);

@@ -1,0 +1,194 @@
+//! One `CommandHeader`: which fields each kind has a use for, and within which bounds.
+
+use super::error::malformed;
+use super::limits::{DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use super::{BatchError, CLAIM_BYTES, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
+
+/// The fields of a `CommandHeader`; the layout is that of `proto/command.fbs`.
+pub(super) struct Header {
+    pub(super) kind: u8,
+    pub(super) flags: u8,
+    pub(super) parts: u16,
+    pub(super) key_length: usize,
+    pub(super) value_length: usize,
+    pub(super) reserved: u32,
+    pub(super) number: i64,
+}
+
+impl Header {
+    #[inline]
+    pub(super) fn read(bytes: &[u8; COMMAND_HEADER_BYTES]) -> Header {
+        let u32_at = |at: usize| {
+            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+        };
+        Header {
+            kind: bytes[0],
+            flags: bytes[1],
+            parts: u16::from_le_bytes([bytes[2], bytes[3]]),
+            key_length: u32_at(4) as usize,
+            value_length: u32_at(8) as usize,
+            reserved: u32_at(12),
+            number: (u64::from(u32_at(16)) | u64::from(u32_at(20)) << 32) as i64,
+        }
+    }
+}
+
+/// Where the check stands within a transaction.
+#[derive(Default)]
+pub(super) struct Parts {
+    pub(super) left: usize,
+    operations: bool,
+}
+
+pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
+    // The bounds of a range may be the successor of the longest key.
+    let (key_max, value_max) = match header.kind {
+        kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
+        _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
+    };
+    if header.key_length > key_max {
+        return Err(BatchError::KeyTooLarge {
+            bytes: header.key_length,
+        });
+    }
+    if header.value_length > value_max {
+        return match header.kind {
+            kind::DELETE_RANGE => Err(BatchError::KeyTooLarge {
+                bytes: header.value_length,
+            }),
+            _ => Err(BatchError::ValueTooLarge {
+                bytes: header.value_length,
+            }),
+        };
+    }
+    Ok(())
+}
+
+/// A command of the batch itself.
+pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
+    let flags = match header.kind {
+        kind::PUT | kind::DELETE => flag::PREVIOUS,
+        kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
+        _ => 0,
+    };
+    if header.flags & !flags != 0 {
+        return malformed("a flag that its command does not have");
+    }
+    if (header.parts != 0) != (header.kind == kind::TRANSACT) {
+        return malformed("a count of parts that does not fit its command");
+    }
+    match header.kind {
+        kind::TRANSACT => {
+            *parts = Parts {
+                left: header.parts as usize,
+                operations: false,
+            };
+            demand_nothing(header, true, true)
+        }
+        kind::REGISTER => demand_nothing(header, true, true),
+        kind::DELETE_RANGE
+            if header.number < -1 || header.number > DELETE_RANGE_KEYS_MAX as i64 =>
+        {
+            malformed("a range with such a limit")
+        }
+        kind::DELETE_RANGE => Ok(()),
+        kind::PUT..=kind::INCREMENT => check_operation(header),
+        kind::TOUCH => {
+            demand_key(header)?;
+            demand_ttl(header, 0)?;
+            demand_nothing(header, false, false)
+        }
+        kind::EXPIRE => demand_nothing(header, false, true),
+        kind::KEEP => demand_key(header).and(demand_nothing(header, false, true)),
+        kind::LOCK..=kind::UNLOCK => check_lock(header),
+        _ => malformed("an unknown kind of command"),
+    }
+}
+
+fn check_lock(header: &Header) -> Result<(), BatchError> {
+    demand_key(header)?;
+    let has_value = header.kind == kind::LOCK && header.value_length > CLAIM_BYTES;
+    if header.value_length != CLAIM_BYTES && !has_value {
+        return malformed("a request for a lock without its name");
+    }
+    match header.kind {
+        kind::UNLOCK if header.number != 0 => malformed("a number without use"),
+        kind::UNLOCK => Ok(()),
+        _ => demand_ttl(header, 1),
+    }
+}
+
+fn demand_ttl(header: &Header, least: i64) -> Result<(), BatchError> {
+    match (least..=NUMBER_MAX).contains(&header.number) {
+        true => Ok(()),
+        false => malformed("a time to live that cannot be"),
+    }
+}
+
+/// A part of a transaction.
+pub(super) fn check_part(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
+    parts.left -= 1;
+    if header.flags != 0 || header.parts != 0 {
+        return malformed("a part of a transaction with flags or parts");
+    }
+    if is_condition(header.kind) {
+        if parts.operations {
+            return malformed("a condition behind an operation");
+        }
+        return check_condition(header);
+    }
+    parts.operations = true;
+    check_operation(header)
+}
+
+fn check_condition(header: &Header) -> Result<(), BatchError> {
+    demand_key(header)?;
+    match header.kind {
+        kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
+            malformed("a revision that cannot be")
+        }
+        kind::REVISION_IS => demand_nothing(header, false, false),
+        kind::VALUE_IS if header.number != 0 => malformed("a number without use"),
+        kind::VALUE_IS => Ok(()),
+        _ => demand_nothing(header, false, true),
+    }
+}
+
+fn check_operation(header: &Header) -> Result<(), BatchError> {
+    if !(kind::PUT..=kind::INCREMENT).contains(&header.kind) {
+        return malformed("an unknown kind of operation");
+    }
+    demand_key(header)?;
+    match header.kind {
+        kind::PUT => demand_ttl(header, 0),
+        kind::APPEND if header.number != 0 => malformed("a number without use"),
+        kind::APPEND => Ok(()),
+        kind::DELETE => demand_nothing(header, false, true),
+        kind::INCREMENT if header.number.unsigned_abs() > NUMBER_MAX as u64 => {
+            malformed("a summand beyond 2^53")
+        }
+        _ if header.value_length == size_of::<u64>() => Ok(()), // increment, with a time to live
+        _ => demand_nothing(header, false, false),
+    }
+}
+
+fn demand_key(header: &Header) -> Result<(), BatchError> {
+    if header.key_length == 0 {
+        Err(BatchError::KeyEmpty)
+    } else {
+        Ok(())
+    }
+}
+
+/// The value has no use, nor have the key and the number where asked.
+fn demand_nothing(header: &Header, key: bool, number: bool) -> Result<(), BatchError> {
+    if header.value_length != 0 || (key && header.key_length != 0) || (number && header.number != 0)
+    {
+        return malformed("a key, value or number without use");
+    }
+    Ok(())
+}
+
+pub(super) fn is_condition(kind: u8) -> bool {
+    (kind::REVISION_IS..=kind::ABSENT).contains(&kind)
+}

@@ -1,0 +1,109 @@
+//! What a key holds while a burst is evaluated: what the burst wrote last, or what RocksDB has.
+
+use rocksdb::DBPinnableSlice;
+
+use super::StoreError;
+use super::burst::Burst;
+use super::keys::{NEVER, Prefix, Stored, data_prefix, timer_prefix};
+use super::overlay::{Overlay, Value};
+
+/// The entry of a key as the commands before have left it.
+pub(super) enum Current<'d> {
+    Absent,
+    /// A write of the burst, by position.
+    Written(usize),
+    Stored(DBPinnableSlice<'d>),
+}
+
+impl Current<'_> {
+    pub(super) fn stored<'s>(&'s self, overlay: &'s Overlay) -> Option<Stored<'s>> {
+        match self {
+            Current::Absent => None,
+            Current::Written(at) => overlay.left_by(&overlay.writes()[*at]),
+            // `Burst::fetch` has looked at the value's header.
+            Current::Stored(row) => Stored::open(row).ok(),
+        }
+    }
+
+    /// Revision and value, if there is an entry.
+    pub(super) fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
+        let stored = self.stored(overlay)?;
+        Some((stored.revision, stored.bytes))
+    }
+
+    pub(super) fn expires(&self, overlay: &Overlay) -> u64 {
+        self.stored(overlay).map_or(NEVER, |stored| stored.expires)
+    }
+}
+
+impl<'a> Burst<'a> {
+    /// What `key` holds now; nothing, if that has expired. `Busy` when that waits, for a disk or a write.
+    pub(super) fn current(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
+        let current = self.remains(key)?;
+        match current.stored(&self.open.overlay) {
+            Some(stored) if stored.expires <= self.time => {
+                self.work.found(stored.bytes.len());
+                Ok(Current::Absent)
+            }
+            _ => Ok(current),
+        }
+    }
+
+    /// What is left of `key`, expired or not.
+    pub(super) fn remains(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
+        let written = self.open.overlay.find(key);
+        self.fetch(written, data_prefix(self.context.place.data.number()), key)
+    }
+
+    /// The timer of `key`, to be looked up in `open.timers`.
+    pub(super) fn timer(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
+        let written = self.open.timers.find(key);
+        self.fetch(written, timer_prefix(self.context.place.data.number()), key)
+    }
+
+    fn fetch(
+        &mut self,
+        written: Option<usize>,
+        prefix: Prefix,
+        key: &[u8],
+    ) -> Result<Current<'a>, StoreError> {
+        if self.context.mode.no_slowdown {
+            self.work.check_inline()?;
+        }
+        if let Some(at) = written {
+            return Ok(Current::Written(at));
+        }
+        if self.context.is_behind {
+            return Err(StoreError::Busy);
+        }
+        self.key.clear();
+        self.key.extend_from_slice(&prefix);
+        self.key.extend_from_slice(key);
+        let Some(row) = self.context.database.get(&self.key, self.options())? else {
+            return Ok(Current::Absent);
+        };
+        Stored::open(&row)?;
+        Ok(Current::Stored(row))
+    }
+
+    /// `current`, for a command that looks at the value: counted, unless the record itself has written it.
+    pub(super) fn look(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
+        let current = self.current(key)?;
+        if !matches!(current, Current::Written(at) if at >= self.record_from) {
+            let entry = current.entry(&self.open.overlay);
+            self.work.found(entry.map_or(0, |(_, value)| value.len()));
+        }
+        Ok(current)
+    }
+
+    /// Whether the record itself has made this value by an append: the next append only adds to it.
+    pub(super) fn made_here(&self, current: &Current<'a>) -> bool {
+        match current {
+            Current::Written(at) => {
+                *at >= self.record_from
+                    && matches!(self.open.overlay.writes()[*at].value, Value::Buffer { .. })
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The last changes of a group, for those who watch: one stream of bytes, stored in pages among the group's own rows. So it is the
+//! same on every replica, outlives restarts, and travels in snapshots. A position is a count of its bytes.
+//!
+//! It is kept only while somebody asks for that now and then: who never watches pays nothing.
+//!
+//! SAFETY: a watcher misses nothing unnoticed.
+//! Claim:   between a position that is not below `floor` and `end` stands every change since that position was handed out.
+//! Why:     positions are handed out by `keep`, and by reading on from there. The first change that is not recorded after that
+//!          moves `floor` behind all of them.
+//! Rests:   pages and head are written in one batch with the changes themselves.
+//! Checked: store_history.rs
+
+use super::StoreError;
+use super::database::Database;
+use super::keys::{
+    HISTORY_HEAD, HISTORY_HEAD_BYTES, HISTORY_PAGE_BYTES, history_page, session_prefix,
+};
+use super::representation::Representation;
+use crate::command::limits::{HISTORY_BYTES_MAX, HISTORY_MS};
+use crate::generated::command::eraft::command::ChangeHeader;
+
+pub(super) const PAGE_BYTES: u64 = HISTORY_PAGE_BYTES as u64;
+pub(super) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>();
+
+/// `ChangeHeader.kind`.
+pub(super) mod change {
+    pub const PUT: u8 = 1;
+    pub const DELETE: u8 = 2;
+    pub const SPLIT: u8 = 3;
+    pub const TOUCH: u8 = 4;
+    pub const TURN: u8 = 5;
+}
+
+/// `ChangeHeader.cause`.
+pub(super) mod cause {
+    pub const EXPIRED: u8 = 1;
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Change<'c> {
+    pub(super) kind: u8,
+    pub(super) cause: u8,
+    pub(super) revision: u64,
+    pub(super) key: &'c [u8],
+    pub(super) value: &'c [u8],
+}
+
+impl Change<'_> {
+    pub(super) fn bytes(&self) -> usize {
+        CHANGE_HEADER_BYTES + self.key.len() + self.value.len()
+    }
+
+    pub(super) fn encode(&self, position: u64, out: &mut Vec<u8>) {
+        let (key, value) = (self.key.len() as u16, self.value.len() as u32);
+        let header = ChangeHeader::new(self.kind, self.cause, key, value, self.revision, position);
+        out.extend_from_slice(&header.0);
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(self.value);
+    }
+}
+
+/// Stored as five numbers, u64 LE, in this order.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Head {
+    /// What stood before it is gone.
+    pub(super) floor: u64,
+    pub(super) end: u64,
+    /// The log time until which changes are recorded; 0: they are not.
+    kept_until: u64,
+    /// Where it ended at the log time `marked_at`: the next floor.
+    mark: u64,
+    marked_at: u64,
+}
+
+impl Head {
+    /// `row` None: nobody has ever asked for a history.
+    pub(super) fn decode(row: Option<&[u8]>) -> Result<Head, StoreError> {
+        let row = row.unwrap_or(&[0; HISTORY_HEAD_BYTES]);
+        let numbers = <[[u8; 8]; 5]>::try_from(row.as_chunks().0).ok();
+        match numbers.map(|numbers| numbers.map(u64::from_le_bytes)) {
+            Some([floor, end, kept_until, mark, marked_at]) if floor.max(mark) <= end => Ok(Head {
+                floor,
+                end,
+                kept_until,
+                mark,
+                marked_at,
+            }),
+            _ => Err(StoreError::damaged("a history in another form")),
+        }
+    }
+
+    fn encode(&self) -> [[u8; 8]; 5] {
+        [
+            self.floor,
+            self.end,
+            self.kept_until,
+            self.mark,
+            self.marked_at,
+        ]
+        .map(u64::to_le_bytes)
+    }
+}
+
+/// The end of a history, as the open burst has it.
+#[derive(Default)]
+pub(super) struct History {
+    head: Head,
+    /// As of the last burst that was closed.
+    closed: Head,
+    /// From the beginning of the page in which that ended.
+    tail: Vec<u8>,
+}
+
+impl History {
+    pub(super) fn load(database: &Database, home: u32) -> Result<History, StoreError> {
+        let get = |key: &[u8]| {
+            database.get(
+                &[&session_prefix(home)[..], key].concat(),
+                &database.read_all,
+            )
+        };
+        let head = Head::decode(get(&[HISTORY_HEAD])?.as_deref())?;
+        let tail =
+            get(&history_page(head.end / PAGE_BYTES))?.map_or(Vec::new(), |page| page.to_vec());
+        if tail.len() as u64 != head.end % PAGE_BYTES {
+            return Err(StoreError::damaged("a history without its last page"));
+        }
+        Ok(History {
+            head,
+            closed: head,
+            tail,
+        })
+    }
+
+    /// That of a group which is split off: empty, and kept as long as this one.
+    pub(super) fn of_part(&self) -> History {
+        let mut part = History::default();
+        part.head.kept_until = self.head.kept_until;
+        part
+    }
+
+    pub(super) fn head(&self) -> Head {
+        self.head
+    }
+
+    pub(super) fn new_bytes(&self) -> usize {
+        (self.head.end - self.closed.end) as usize
+    }
+
+    #[inline]
+    pub(super) fn is_kept(&self) -> bool {
+        self.head.kept_until != 0
+    }
+
+    /// Has changes recorded from `time` on. Returns the position of the next one.
+    pub(super) fn keep(&mut self, time: u64) -> u64 {
+        self.head.kept_until = time + HISTORY_MS as u64;
+        self.head.end
+    }
+
+    /// Forgets what is old by `time`: a change stays for once to twice `HISTORY_MS`.
+    pub(super) fn age(&mut self, time: u64) {
+        let head = &mut self.head;
+        if head.floor < head.end && time.saturating_sub(head.marked_at) >= HISTORY_MS as u64 {
+            head.floor = head.floor.max(head.mark);
+            (head.mark, head.marked_at) = (head.end, time);
+        }
+    }
+
+    pub(super) fn push(&mut self, change: Change<'_>, time: u64) {
+        if time >= self.head.kept_until {
+            return self.break_off();
+        }
+        let head = &mut self.head;
+        change.encode(head.end, &mut self.tail);
+        head.end += change.bytes() as u64;
+        head.floor = head
+            .floor
+            .max(head.end.saturating_sub(HISTORY_BYTES_MAX as u64));
+    }
+
+    /// A change is not recorded: no position so far is of any use.
+    pub(super) fn break_off(&mut self) {
+        if self.is_kept() {
+            let end = (self.head.end + 1).next_multiple_of(PAGE_BYTES);
+            self.tail
+                .resize(self.tail.len() + (end - self.head.end) as usize, 0);
+            (self.head.floor, self.head.end, self.head.kept_until) = (end, end, 0);
+        }
+    }
+
+    pub(super) fn undo(&mut self, before: Head) {
+        self.tail
+            .truncate(self.tail.len() - (self.head.end - before.end) as usize);
+        self.head = before;
+    }
+
+    /// Adds to `batch` what has changed. The pages from that of `floor` to that of `end` are stored then, wherever bursts have ended.
+    pub(super) fn close(&mut self, home: u32, batch: &mut Representation) {
+        let (head, before) = (self.head, self.closed);
+        if head == before {
+            return;
+        }
+        let (prefix, first) = (session_prefix(home), head.floor / PAGE_BYTES);
+        batch.put(&prefix, &[HISTORY_HEAD], head.encode().as_flattened(), &[]);
+        for number in before.floor / PAGE_BYTES..first.min(before.end.div_ceil(PAGE_BYTES)) {
+            batch.delete(&prefix, &history_page(number));
+        }
+        let pages = (before.end / PAGE_BYTES..).zip(self.tail.chunks(HISTORY_PAGE_BYTES));
+        for (number, page) in pages.filter(|(number, _)| *number >= first) {
+            batch.put(&prefix, &history_page(number), page, &[]);
+        }
+        self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
+        self.closed = head;
+    }
+}
