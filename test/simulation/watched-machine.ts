@@ -49,6 +49,20 @@ export class WatchedMachine implements StateMachine {
     this.#watch.busy();
   }
 
+  changes(group: number, tag: number, request: Uint8Array): void {
+    this.#inner.changes(group, tag, request);
+    this.#watch.busy();
+  }
+
+  expired(group: number, tag: number): void {
+    this.#inner.expired(group, tag);
+    this.#watch.busy();
+  }
+
+  dueAt(group: number): number {
+    return this.#inner.dueAt(group);
+  }
+
   closeView(view: number): void {
     this.#inner.closeView(view);
   }

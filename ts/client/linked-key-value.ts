@@ -94,6 +94,8 @@ class Core implements ViewParts, CopyParts {
   readonly timeoutMs: number;
   readonly deadlines: Clock;
   readonly random: Random;
+  readonly secretRandom: Random | undefined;
+  readonly atClose = new Set<() => void>();
   /** Why no call is taken any more. */
   #over: EraftError | undefined;
   #closing: Promise<void> | undefined;
@@ -102,6 +104,7 @@ class Core implements ViewParts, CopyParts {
     this.deadlines = options.deadlines ?? systemClock({ keepAlive: true });
     this.clock = options.clock ?? systemClock({ keepAlive: false });
     this.random = options.random ?? Math.random;
+    this.secretRandom = options.random;
     this.timeoutMs = options.timeoutMs ?? LINKED_DEFAULTS.timeoutMs;
     this.channel = new Channel(options.link, LIMITS_UNTIL_UP);
     this.pending = new PendingCalls(this.deadlines, () => this.turn.touch());
@@ -141,6 +144,7 @@ class Core implements ViewParts, CopyParts {
   }
 
   async #close(timeoutMs: number): Promise<void> {
+    for (const end of this.atClose) end();
     this.#over ??= closedError();
     await new Promise<void>((resolve) => {
       const timer = this.deadlines.after(timeoutMs, resolve);

@@ -2,7 +2,7 @@
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
-import type { CallOptions, Condition, Operation, ReadOptions } from './key-value.js';
+import type { CallOptions, Condition, Expiring, Operation, ReadOptions } from './key-value.js';
 import type { Command } from './write-intake.js';
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
@@ -11,6 +11,20 @@ const NOTHING = new Uint8Array(0);
 /** @throws TypeError */
 export function demandOptions(o: unknown): asserts o is object | undefined {
   if (o !== undefined && (typeof o !== 'object' || o === null)) throw new TypeError('options must be an object');
+}
+
+/** For calls in which a misspelt option would go unnoticed. @throws TypeError */
+export function demandNames(call: string, o: object, names: readonly string[]): void {
+  const other = Object.keys(o).find((name) => !names.includes(name));
+  if (other !== undefined)
+    throw new TypeError(`${call} has no option ${JSON.stringify(other)}; it has ${names.join(', ')}`);
+}
+
+/** 0: none. @throws TypeError, RangeError */
+export function ttlOf(o: Expiring | undefined): number {
+  if (o?.ttlMs === undefined) return 0;
+  demandInteger(o.ttlMs, 'ttlMs', 1);
+  return o.ttlMs;
 }
 
 /** @throws TypeError, RangeError */
@@ -66,7 +80,7 @@ export function readModeOf(o: ReadOptions | undefined): ReadMode {
   return { consistency: CONSISTENCY[consistency], minRevision };
 }
 
-function command(kind: number, key: Bytes, value: Bytes = NOTHING, number = 0): Command {
+export function command(kind: number, key: Bytes, value: Bytes = NOTHING, number = 0): Command {
   return { kind, flags: 0, parts: 0, key, value, number };
 }
 
@@ -93,7 +107,8 @@ export function operationCommand(operation: Operation): Command {
   if (typeof operation !== 'object' || operation === null) throw new TypeError('an operation must be an object');
   const kinds = ['put', 'append', 'delete', 'increment'].filter((name) => Object.hasOwn(operation, name));
   if (kinds.length !== 1) throw new TypeError('an operation has one of put, append, delete and increment');
-  if ('put' in operation) return withValue(COMMAND.put, operation.put, operation.value);
+  if ('put' in operation) return withValue(COMMAND.put, operation.put, operation.value, ttlOf(operation));
+  if ('ttlMs' in operation && !('increment' in operation)) throw new TypeError('only put and increment take ttlMs');
   if ('append' in operation) return withValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     demandBytes(operation.delete, 'key');
@@ -101,13 +116,18 @@ export function operationCommand(operation: Operation): Command {
   }
   demandBytes(operation.increment, 'key');
   demandInteger(operation.by, 'by of an increment', -Number.MAX_SAFE_INTEGER);
-  return command(COMMAND.increment, operation.increment, NOTHING, operation.by);
+  return incrementCommand(operation.increment, operation.by, ttlOf(operation));
 }
 
-function withValue(kind: number, key: Bytes, value: Bytes): Command {
+export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {
+  const ttl = ttlMs === 0 ? NOTHING : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
+  return command(COMMAND.increment, key, ttl, by);
+}
+
+function withValue(kind: number, key: Bytes, value: Bytes, number = 0): Command {
   demandBytes(key, 'key');
   demandBytes(value, 'value');
-  return command(kind, key, value);
+  return command(kind, key, value, number);
 }
 
 /** The header that stands before conditions and operations. */

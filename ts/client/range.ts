@@ -1,6 +1,7 @@
 // A range of keys as it is asked for, and as it is sent: first inclusive, end exclusive.
 import { type Bytes, compareBytes, copyBytes, demandBytes, prefixEnd, successor } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
+import { demandNames } from './options.js';
 import { keyTooLarge } from './write-intake.js';
 
 export interface RangeOptions {
@@ -20,8 +21,8 @@ export interface Range {
 
 const OPEN = new Uint8Array(0);
 
-const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
-const OF_DELETION: ReadonlySet<string> = new Set([...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs']);
+export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
+const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
  * Refuses a deletion whose range may be a slip: a name that is not known, a variable without a value, or no range at all would
@@ -32,10 +33,7 @@ const OF_DELETION: ReadonlySet<string> = new Set([...BOUNDS, 'reverse', 'limit',
 export function demandRange(o: RangeOptions): void {
   if (typeof o !== 'object' || o === null)
     throw new TypeError('deleteRange needs an object with a range, as in { prefix: "a" }');
-  for (const name of Object.keys(o)) {
-    if (!OF_DELETION.has(name))
-      throw new TypeError(`deleteRange has no option ${JSON.stringify(name)}; it has ${[...OF_DELETION].join(', ')}`);
-  }
+  demandNames('deleteRange', o, OF_DELETION);
   const given = BOUNDS.filter((name) => name in o);
   const unset = given.find((name) => o[name] === undefined);
   if (unset !== undefined) throw new TypeError(`deleteRange was given ${unset}: undefined`);

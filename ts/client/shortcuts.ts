@@ -26,6 +26,8 @@ const IDLE_MS = 30_000;
 /** Also before the first attempt: many clients come to know a new leader at once. */
 const BACKOFF = { firstMs: 200, mostMs: 30_000 };
 
+const DIRECT: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
+
 export class Shortcuts {
   readonly #options: ShortcutsOptions;
   /** By group. */
@@ -46,7 +48,7 @@ export class Shortcuts {
   }
 
   /**
-   * Sends writes, and reads of keys: whatever may need a view stays with the node that holds it.
+   * Sends writes, watches, and reads of keys: whatever may need a view stays with the node that holds it.
    *
    * @param here - the node at the other end of the usual way
    * @returns false: it has to go that way
@@ -55,7 +57,7 @@ export class Shortcuts {
     if (this.#leaders.size === 0) return false;
     const { kind, group, request } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
-    if (leader === undefined || leader.id === here || (kind !== FRAME.write && kind !== FRAME.read)) return false;
+    if (leader === undefined || leader.id === here || !DIRECT.has(kind)) return false;
     return this.#to(leader.address)?.send(frame, request) ?? false;
   }
 

@@ -10,6 +10,7 @@ import { parseClusterStatus } from '../proto/status.js';
 import { aborted, type PendingCalls } from './call.js';
 import { type Codec, codecOf } from './codec.js';
 import { Deletion } from './deletion.js';
+import type { HistoryParts } from './history.js';
 import type {
   CallOptions,
   ClusterStatus,
@@ -18,45 +19,53 @@ import type {
   E,
   Encoding,
   Entry,
+  Expiring,
+  Held,
   KeyValue,
+  LockOptions,
   Operation,
   ReadOptions,
   ScanOptions,
+  Watch,
+  WatchOptions,
   WriteOptions,
   Written,
 } from './key-value.js';
+import { lock } from './lock.js';
 import {
   conditionCommand,
   demandInteger,
   demandOptions,
   flagOf,
+  incrementCommand,
   operationCommand,
   readModeOf,
   signalOf,
   timeoutOf,
   transactCommand,
+  ttlOf,
 } from './options.js';
 import { demandRange, rangeOf } from './range.js';
 import { ReadCall, type ReadWant } from './read-call.js';
 import type { ReadRouter } from './read-router.js';
-import { type ScanParts, scanOf } from './scan.js';
+import { scanOf } from './scan.js';
 import type { Turn } from './turn.js';
+import { watchOf } from './watch.js';
 import {
   APPEND,
   BLIND,
   INCREMENT,
   shapeOfDeletion,
+  TOUCH,
   TRANSACT,
   WITH_PREVIOUS,
   WriteCall,
   type WriteShape,
 } from './write-call.js';
 import type { Command } from './write-intake.js';
-import type { WriteRouter } from './write-router.js';
 
 /** What the views of one store share. */
-export interface ViewParts extends ScanParts {
-  readonly writes: WriteRouter;
+export interface ViewParts extends HistoryParts {
   readonly reads: ReadRouter;
   readonly pending: PendingCalls;
   readonly turn: Turn;
@@ -112,6 +121,10 @@ export class View<K, V> implements KeyValue<K, V> {
     return scanOf(this.#parts, this.#codec, o);
   }
 
+  watch(o?: WatchOptions): Watch<K, V> {
+    return watchOf(this.#parts, this.#codec, o);
+  }
+
   #read(resolve: Resolve, reject: Reject, want: ReadWant, key: Bytes, o: ReadOptions | undefined): void {
     demandBytes(key, 'key');
     this.#readKeys(resolve, reject, want, [key], want === 'entry' ? [this.#codec.keyOf(key)] : NO_KEYS, o);
@@ -135,18 +148,18 @@ export class View<K, V> implements KeyValue<K, V> {
 
   // Writes.
 
-  put(key: Bytes, value: Bytes, o?: WriteOptions): Promise<Written<Entry<K, V>>> {
+  put(key: Bytes, value: Bytes, o?: WriteOptions & Expiring): Promise<Written<Entry<K, V>>> {
     return new Promise((resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(value, 'value');
-      this.#replace(resolve, reject, COMMAND.put, key, value, o);
+      this.#replace(resolve, reject, COMMAND.put, key, value, ttlOf(o), o);
     });
   }
 
   delete(key: Bytes, o?: WriteOptions): Promise<Written<Entry<K, V>>> {
     return new Promise((resolve, reject) => {
       demandBytes(key, 'key');
-      this.#replace(resolve, reject, COMMAND.delete, key, NO_BYTES, o);
+      this.#replace(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, o);
     });
   }
 
@@ -158,11 +171,19 @@ export class View<K, V> implements KeyValue<K, V> {
     });
   }
 
-  increment(key: Bytes, by = 1, o?: CallOptions): Promise<{ revision: number; value: number }> {
+  increment(key: Bytes, by = 1, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) => {
       demandBytes(key, 'key');
       demandInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
-      this.#write(resolve, reject, INCREMENT, NO_KEYS, [commandOf(COMMAND.increment, 0, key, NO_BYTES, by)], o);
+      this.#write(resolve, reject, INCREMENT, NO_KEYS, [incrementCommand(key, by, ttlOf(o))], o);
+    });
+  }
+
+  touch(key: Bytes, ttlMs: number | null, o?: CallOptions): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      demandBytes(key, 'key');
+      if (ttlMs !== null) demandInteger(ttlMs, 'ttlMs', 1);
+      this.#write(resolve, reject, TOUCH, NO_KEYS, [commandOf(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], o);
     });
   }
 
@@ -178,11 +199,11 @@ export class View<K, V> implements KeyValue<K, V> {
     });
   }
 
-  compareAndSwap(when: Condition, value: Bytes, o?: CallOptions): Promise<Decision<Entry<K, V>>> {
+  compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<Entry<K, V>>> {
     return new Promise((resolve, reject) => {
       const condition = conditionCommand(when);
       demandBytes(value, 'value');
-      const put = commandOf(COMMAND.put, 0, condition.key, value, 0);
+      const put = commandOf(COMMAND.put, 0, condition.key, value, ttlOf(o));
       const keys = [this.#codec.keyOf(condition.key)];
       this.#write(resolve, reject, TRANSACT, keys, [transactCommand(2), condition, put], o);
     });
@@ -195,6 +216,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return new Promise((resolve, reject) => {
       if (!Array.isArray(ops)) throw new TypeError('operations must be an array');
       demandOptions(o);
+      if (o !== undefined && 'ttlMs' in o) throw new TypeError('ttlMs belongs to the operations of a transaction');
       if (o?.when !== undefined && !Array.isArray(o.when)) throw new TypeError('when must be an array of conditions');
       const conditions = (o?.when ?? []).map(conditionCommand);
       const parts = [...conditions, ...ops.map(operationCommand)];
@@ -211,10 +233,11 @@ export class View<K, V> implements KeyValue<K, V> {
     kind: number,
     key: Bytes,
     value: Bytes,
+    ttlMs: number,
     o: WriteOptions | undefined,
   ): void {
     const previous = flagOf(o?.previous, 'previous');
-    const command = commandOf(kind, previous ? COMMAND_FLAG.previous : 0, key, value, 0);
+    const command = commandOf(kind, previous ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
     if (previous) this.#write(resolve, reject, WITH_PREVIOUS, [this.#codec.keyOf(key)], [command], o);
     else this.#write(resolve, reject, BLIND, NO_KEYS, [command], o);
   }
@@ -245,6 +268,15 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 
   // The rest.
+
+  lock(name: Bytes, o?: LockOptions): Promise<Held> {
+    return lock(this.#parts, name, o);
+  }
+
+  async holder(name: Bytes, o?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
+    const entry = await this.getEntry(name, o);
+    return entry && { value: entry.value, token: entry.revision };
+  }
 
   as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
     return new View(this.#parts, codecOf(key, value));

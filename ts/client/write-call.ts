@@ -94,7 +94,7 @@ export function skipConditions(result: ResultReader): void {
 /** The values that a failed transaction should carry do not fit its answer; nothing was changed. */
 export class EntryLeftOut extends Error {}
 
-function demandOk(result: ResultReader, what: string): void {
+export function demandOk(result: ResultReader, what: string): void {
   const status = result.commandStatus;
   if (status === COMMAND_STATUS.ok) return;
   const where = what === 'transaction' ? `operation ${result.number} of the transaction` : what;
@@ -166,6 +166,14 @@ export const INCREMENT: WriteShape = {
   read(_call, result, revision) {
     demandOk(result, 'increment');
     return { revision, value: result.number };
+  },
+};
+
+export const TOUCH: WriteShape = {
+  blind: false,
+  read(_call, result) {
+    demandOk(result, 'touch');
+    return result.number === 1;
   },
 };
 

@@ -34,6 +34,8 @@ export interface GroupListener<W> {
   onRead(context: number, index: number): void;
   onReadLost(context: number): void;
   wantsResults(from: number, to: number): boolean;
+  /** In each turn of the group, when the state machine has been given what is due. */
+  onApplied(): void;
 }
 
 /** Commands of so many bytes make a record that is worth its write, whatever the disk does. */
@@ -83,6 +85,10 @@ export class Group<W> implements AppendSource {
   /** Of the last command in the log, committed or not. */
   get lastRevision(): number {
     return this.#records.end.nextRevision - 1;
+  }
+
+  get logTime(): Records['time'] {
+    return this.#records.time;
   }
 
   /** A write waits for room in the storage; until then nothing goes on. */

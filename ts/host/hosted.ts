@@ -76,7 +76,8 @@ export class Hosted<W> {
   readonly #health: DiskHealth<W>;
   readonly #terms: TermGuard;
   readonly #recordsBefore: RecordCounts;
-  #wantsResults: GroupListener<W>['wantsResults'] = () => false;
+  #listener: GroupListener<W> | null = null;
+  readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #seen = { role: '', term: 0, leader: 0 };
 
   constructor(shared: Shared<W>, { id, recovery, membership, onConf, noting, onNoted }: Beginning) {
@@ -148,7 +149,7 @@ export class Hosted<W> {
 
   listen(listener: GroupListener<W>): void {
     this.group.listen(listener);
-    this.#wantsResults = (from, to) => listener.wantsResults(from, to);
+    this.#listener = listener;
   }
 
   /** Why nobody can be in this term; null: somebody can. */
@@ -179,6 +180,7 @@ export class Hosted<W> {
   apply(): void {
     const { applier, node } = this.group;
     if (applier.run(this.#wantsResults)) node.onApplied(applier.applied);
+    this.#listener?.onApplied();
   }
 
   /** See `isUnfit` in disk-health.ts. */

@@ -10,6 +10,8 @@ export interface ReplicaLimits {
   /** Reads and scans that wait for their round, for apply or for the disk: frames. */
   readonly readFramesMax: number;
   readonly readBytesMax: number;
+  /** Watches and locks that wait for a change; a watch counts once for each shard that it covers here. */
+  readonly watchersMax: number;
   /** Requests that wait for a leader to be known. */
   readonly waitingFramesMax: number;
   readonly waitingBytesMax: number;
@@ -55,6 +57,7 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   proposalFramesMax: 65_536,
   readFramesMax: 65_536,
   readBytesMax: 64 * MiB,
+  watchersMax: 65_536,
   waitingFramesMax: 16_384,
   waitingBytesMax: 16 * MiB,
   forwardFramesMax: 65_536,

@@ -29,6 +29,11 @@ export class Records {
     return this.#end;
   }
 
+  /** Of the last record, and of one that this leader would make now. */
+  get time(): { readonly last: number; readonly now: number } {
+    return { last: this.#end.time, now: this.#clock.peek(this.#end.time) };
+  }
+
   /** State machine and log are those of a snapshot now. */
   restart(end: LogEnd): void {
     this.#end = end;

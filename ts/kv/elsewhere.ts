@@ -27,6 +27,10 @@ export class Elsewhere {
   }
 
   take(frame: Uint8Array, pending: Pending): void {
+    if (pending.isWatch) {
+      if (!this.#passOn(frame, pending)) this.#context.notLeader(pending);
+      return;
+    }
     const waiting = this.#waiting.get(pending.group) ?? new WaitingForLeader(this.#context, this.#gauge);
     if (waiting.isEmpty && this.#passOn(frame, pending)) return; // else behind those that came before
     this.#waiting.set(pending.group, waiting);

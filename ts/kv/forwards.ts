@@ -41,7 +41,7 @@ export class Forwards {
   take(frame: Uint8Array, pending: Pending, to: ReplicaId): boolean {
     const { network, host, clock, limits, counters } = this.#context;
     if (this.#pending.size >= this.#sweepAt) this.#sweep();
-    if (this.#pending.size >= limits.forwardFramesMax) {
+    if (this.#pending.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
       const message = `${this.#pending.size} requests are forwarded and not answered already`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
@@ -84,7 +84,7 @@ export class Forwards {
 
   /** Once per tick. */
   tick(): void {
-    if (this.#pending.size >= this.#context.limits.forwardFramesMax) this.#sweep();
+    if (this.#pending.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
   }
 
   /** Forgets those whose deadline has passed: their answers may have been lost. */

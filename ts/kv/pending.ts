@@ -68,6 +68,11 @@ export class Pending {
     return this.kind === FRAME.write;
   }
 
+  /** It waits for as long as nothing happens, so it must take no place that others need. */
+  get isWatch(): boolean {
+    return this.kind === FRAME.watch;
+  }
+
   /** Members or shards are to be other ones. */
   isChange = false;
 

@@ -5,6 +5,7 @@ import type { Pending } from './pending.js';
 /** In front of each read in the slab: length u32, tag u32. */
 export const READ_PREFIX_BYTES = 8;
 
+/** For a page of keys, or of changes. */
 export interface Scan {
   readonly pending: Pending;
   readonly body: Uint8Array;

@@ -287,9 +287,10 @@ export class ReadServing {
       this.#scanning -= 1;
       const lost = errorCodeOf(status) === 'ERAFT_SNAPSHOT_LOST';
       if (lost && onViewLost?.() === true) return;
-      this.answer(pending, round, FRAME.page, status, bytes, start, end);
+      this.answer(pending, round, pending.isWatch ? FRAME.changes : FRAME.page, status, bytes, start, end);
     });
-    machine.scan(round.group.id, tag, body, 0, body.length);
+    if (pending.isWatch) machine.changes(round.group.id, tag, body);
+    else machine.scan(round.group.id, tag, body, 0, body.length);
   }
 
   #park(parked: Parked): void {

@@ -2,6 +2,7 @@ import { EraftError } from '../base/errors.js';
 import type { Group } from '../host/group.js';
 import { copyOf } from '../proto/table.js';
 import type { KvContext } from './context.js';
+import type { Expiry } from './expiry.js';
 import { keysOfRead, keysOfScan } from './keys-asked.js';
 import type { Gauge, Pending } from './pending.js';
 import { Round } from './read-round.js';
@@ -39,9 +40,11 @@ export class Reads {
   #stale: Round | null = null; // of this turn
   #confirmed: Round[] = []; // wait for apply, in the order of their index
   readonly #waits: RevisionWaits;
+  readonly #expiry: Expiry;
   #nextContext = 1;
 
-  constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared) {
+  constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared, expiry: Expiry) {
+    this.#expiry = expiry;
     this.#context = context;
     this.#group = group;
     this.#shared = shared;
@@ -91,7 +94,7 @@ export class Reads {
   /** One question for all linearizable reads of the turn. */
   ask(): void {
     const round = this.#gathering;
-    if (round === null || this.#asked.size >= ROUNDS_MAX) return;
+    if (round === null || this.#asked.size >= ROUNDS_MAX || this.#expiry.holdsReads()) return;
     this.#gathering = null;
     const { node } = this.#group;
     const context = this.#nextContext++;

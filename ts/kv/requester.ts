@@ -15,3 +15,6 @@ export interface Reader {
   /** For what it wants to read. What finds no room waits, until `KvService.resume` is called or a tick finds some. Absent: any. */
   readonly room?: Room;
 }
+
+/** For a request whose answer is of no interest. */
+export const NOBODY: Requester = { alive: true, reply: () => undefined };

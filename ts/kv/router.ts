@@ -4,6 +4,7 @@ import type { Group } from '../host/group.js';
 import type { Host } from '../host/host.js';
 import { replicaAt } from '../host/shard-members.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../proto/backup-frames.js';
+import { decodeChangeRequest } from '../proto/change-frames.js';
 import { decodeCloseView, encodeCloseView, encodeError, encodeStatusReply } from '../proto/control-frames.js';
 import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader, requestOf } from '../proto/frame.js';
 import { decodeMembersRequest } from '../proto/members.js';
@@ -25,7 +26,7 @@ import { refuseMisdirected } from './misdirected.js';
 import { PeerRequester } from './peer-requesters.js';
 import { type Deadlines, Pending } from './pending.js';
 import type { PlacementDesk } from './placement-desk.js';
-import type { Requester } from './requester.js';
+import { NOBODY, type Requester } from './requester.js';
 import type { Shard } from './shard.js';
 import type { StatusBoard } from './status-board.js';
 import { Views } from './views.js';
@@ -163,6 +164,7 @@ export class Router {
       // One that waits for its first data knows nothing.
       const isHere = shard !== undefined && (shard.group.id === first || shard.group.applier.applied > 0);
       if (header.kind === FRAME.backup) this.#onBackup(frame, pending, isHere);
+      else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isHere ? shard : undefined);
       else if (!isHere) this.#toOthers(frame, pending);
       else this.#dispatch(frame, pending, shard);
     } catch (error) {
@@ -275,6 +277,20 @@ export class Router {
     pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
   }
 
+  /** Any replica of the group serves it. A cursor of another cluster may name one that nobody has. */
+  #onWatch(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
+    const request = decodeChangeRequest(frameBody(frame), pending.group);
+    const { cluster } = this.#parts.host.membership;
+    if (cluster === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    if (request.cluster !== '' && request.cluster !== cluster)
+      throw new EraftError(
+        'ERAFT_HISTORY_LOST',
+        'the cursor is of another cluster, or from before a restore: watch anew',
+      );
+    if (shard === undefined) this.#toOthers(frame, pending);
+    else shard.feed.take(request, pending);
+  }
+
   /** To the node that makes the backup: clients change their connection meanwhile. */
   #onBackup(frame: Uint8Array, pending: Pending, isHere: boolean): void {
     const request = decodeBackupRequest(frameBody(frame));
@@ -330,7 +346,6 @@ function isOfStranger({ conf }: Group<Pending>, { from }: Pending): boolean {
 }
 
 const NOTHING = new Uint8Array(0);
-const NOBODY: Requester = { alive: true, reply: () => undefined };
 
 function asEraftError(error: unknown): EraftError {
   if (EraftError.is(error)) return error;

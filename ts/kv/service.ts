@@ -8,6 +8,7 @@
 // whoever answers it. shard.ts has what is done for one group:
 //   writes.ts    proposed by turn, answered in log order      reads.ts    confirmed by turn, one native call
 //   waiting.ts   kept until there is a leader                 leader-hints.ts  who that is
+//   change-feed.ts  for those who watch                       expiry.ts   keys whose time is over
 // and of all of them together:
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
@@ -110,6 +111,7 @@ export class KvService implements HostService<Pending> {
     this.#shared = {
       proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
       waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
+      watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
       expectLeader: (shard) => this.#leaderless.add(shard),
       reads: { serving: this.#serving, gauge, aside, expect: (reads) => this.#reading.add(reads) },
       results: new Results(machine, (group) => this.#shards.get(group)?.writes),

@@ -1,7 +1,9 @@
 import { EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Gathered } from '../host/proposals.js';
+import { ChangeFeed } from './change-feed.js';
 import type { KvContext } from './context.js';
+import { Expiry } from './expiry.js';
 import { LeaderHints } from './leader-hints.js';
 import type { Gauge, Pending } from './pending.js';
 import { Reads, type ReadsShared } from './reads.js';
@@ -15,6 +17,7 @@ const GONE = 'the replica that handled the write has moved to another node: it m
 export interface ShardsShared {
   readonly proposals: Gauge;
   readonly waiting: Gauge;
+  readonly watchers: Gauge;
   /** Somebody waits for a leader of this one, until nobody does. */
   readonly expectLeader: (shard: Shard) => void;
   readonly reads: ReadsShared;
@@ -29,20 +32,37 @@ export class Shard implements GroupListener<Pending> {
   /** Those that need a leader of this group while there is none. */
   readonly waiting: WaitingForLeader;
   readonly hints: LeaderHints;
-  readonly #results: Results;
+  readonly #context: KvContext;
+  readonly #shared: ShardsShared;
+  readonly #expiry: Expiry;
+  /** null: nobody has watched it. */
+  #feed: ChangeFeed | null = null;
 
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
     this.group = group;
     this.writes = new Writes(context, group, shared.proposals);
-    this.reads = new Reads(context, group, shared.reads);
+    this.#expiry = new Expiry(context, group);
+    this.reads = new Reads(context, group, shared.reads, this.#expiry);
     this.waiting = new WaitingForLeader(context, shared.waiting, () => shared.expectLeader(this));
     this.hints = new LeaderHints(context.host.membership.id, group.id);
-    this.#results = shared.results;
+    this.#context = context;
+    this.#shared = shared;
+  }
+
+  get feed(): ChangeFeed {
+    const { reads, watchers } = this.#shared;
+    this.#feed ??= new ChangeFeed(this.#context, this.group, reads.serving, watchers);
+    return this.#feed;
+  }
+
+  onApplied(): void {
+    this.#expiry.onApplied();
+    this.#feed?.onApplied();
   }
 
   onProposed(index: number, term: number, record: Gathered<Pending>): void {
     this.writes.onProposed(index, term, record);
-    this.#results.expect(this.writes);
+    this.#shared.results.expect(this.writes);
   }
 
   onNotProposed(record: Gathered<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
@@ -75,6 +95,7 @@ export class Shard implements GroupListener<Pending> {
   }
 
   failAll(error: (inDoubt: boolean) => EraftError): void {
-    for (const part of [this.writes, this.reads, this.waiting]) part.failAll(error);
+    for (const part of [this.writes, this.reads, this.waiting, this.#feed]) part?.failAll(error);
+    this.#expiry.stop();
   }
 }

@@ -24,6 +24,12 @@ export const COMMAND = {
   deleteRange: 5,
   transact: 6,
   register: 7,
+  touch: 8,
+  expire: 9,
+  keep: 10,
+  lock: 11,
+  renew: 12,
+  unlock: 13,
   revisionIs: 16,
   valueIs: 17,
   exists: 18,
@@ -32,6 +38,9 @@ export const COMMAND = {
 
 export const COMMAND_FLAG = { previous: 1, fromEnd: 2 } as const;
 export const COMMAND_HEADER_BYTES = 24;
+
+/** No key is less. */
+export const FIRST_KEY: Uint8Array = new Uint8Array(1);
 
 const HEADERS_AT = 72;
 const SECRET_AT = 48;
@@ -186,14 +195,21 @@ export function stampRequest(
   writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
 }
 
-/** The batch that registers a session, as a write frame: alone, without a session. */
-export function registerFrame(secret: Uint8Array): Buffer {
+/** One command without a value, as a write frame without a session. */
+export function loneCommandFrame(group: number, kind: number, key: Bytes): Buffer {
   const scratch = new CommandScratch();
-  scratch.add(COMMAND.register, 0, 0, NO_BYTES);
-  const frame = emptyWriteFrame(1, 0);
+  scratch.add(kind, 0, 0, key);
+  const frame = emptyWriteFrame(1, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, 1);
+  scratch.copyData(frame, writeFrameDataAt(1), 0, scratch.dataBytes);
+  stampRequest(frame, FRAME.write, 0, 0, group);
+  return frame;
+}
+
+/** The batch that registers a session. */
+export function registerFrame(secret: Uint8Array): Buffer {
+  const frame = loneCommandFrame(DEFAULT_GROUP, COMMAND.register, NO_BYTES);
   frame.set(secret, FRAME_HEADER_BYTES + SECRET_AT);
-  stampRequest(frame, FRAME.write, 0, 0);
   return frame;
 }
 

@@ -27,6 +27,7 @@ export const FRAME = {
   members: 10, // Members
   shards: 11, // empty
   placement: 12, // Members
+  watch: 13, // ChangeRequest
   welcome: 129, // Welcome
   written: 130, // ResultBatch
   values: 131, // ReadResult
@@ -39,6 +40,7 @@ export const FRAME = {
   membersReply: 138, // Members
   shardMap: 139, // ShardMap
   configuration: 140, // Members
+  changes: 141, // ChangePage
   error: 255, // ErrorReply
 } as const;
 

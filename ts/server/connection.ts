@@ -53,6 +53,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   /** Request number to bytes of its frame. */
   readonly #inFlight = new Map<number, number>();
   #inFlightBytes = 0;
+  /** Those of them that wait for a change. */
+  readonly #watches = new Set<number>();
   #outbox: Uint8Array[] = [];
   #outboxBytes = 0;
   /** What the peer has not read of what was sent, as last looked at. */
@@ -199,10 +201,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.terminate();
   }
 
-  /** Says goodbye as soon as nothing of it is unanswered: its client can go on elsewhere, whatever others wait for. */
+  /** Says goodbye as soon as nothing of it but watches is unanswered: its client can go on elsewhere, whatever others wait for. */
   leave(): void {
     this.#leaving = true;
-    if (this.#inFlight.size === 0) this.close(CLOSE.goingAway, 'this server is closing');
+    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE.goingAway, 'this server is closing');
   }
 
   close(code: number, reason: string): void {
@@ -263,7 +265,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#refuseConnection(new EraftError('ERAFT_BAD_REQUEST', why), CLOSE.protocol);
       return;
     }
-    if (this.#inFlight.size >= limits.framesInFlightMax) {
+    const isWatch = header.kind === FRAME.watch;
+    if (isWatch && this.#watches.size >= limits.watchesMax) {
+      this.#overloaded(header, `this connection has ${limits.watchesMax} watches`);
+      return;
+    }
+    if (!isWatch && this.#inFlight.size - this.#watches.size >= limits.framesInFlightMax) {
       this.#overloaded(header, `${limits.framesInFlightMax} frames of this connection are unanswered`);
       return;
     }
@@ -276,6 +283,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#answerError(header, refusal);
       return;
     }
+    if (isWatch) this.#watches.add(header.request);
     this.#inFlight.set(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
     this.#hub.handle(bytes, this);
@@ -294,6 +302,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const bytes = this.#inFlight.get(request);
     if (bytes === undefined) return;
     this.#inFlight.delete(request);
+    this.#watches.delete(request);
     this.#inFlightBytes -= bytes;
     this.#hub.answered(bytes);
   }

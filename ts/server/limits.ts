@@ -12,6 +12,8 @@ export interface ServerLimits {
   readonly handshakeMs: number;
   /** Unanswered frames of one connection. One more is answered ERAFT_OVERLOADED. */
   readonly framesInFlightMax: number;
+  /** Watches of one connection, besides. */
+  readonly watchesMax: number;
   /** Bytes of unanswered frames of one connection; of all of them, with requests that arrive or wait. */
   readonly bytesInFlightMax: number;
   readonly bytesInFlightTotalMax: number;
@@ -45,6 +47,7 @@ export const SERVER_LIMITS: ServerLimits = {
   socketsMax: 8_192,
   handshakeMs: 5_000,
   framesInFlightMax: 1_024, // four session windows: writes, reads and scans of one client together
+  watchesMax: 16_384,
   bytesInFlightMax: 64 * MiB,
   bytesInFlightTotalMax: 128 * MiB,
   unreadBytesTotalMax: 64 * MiB,

@@ -55,6 +55,12 @@ export interface StateMachine {
   read(group: number, slab: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number;
   /** One page of the ScanRequest slab[start..end): the ScanPage comes through `Storage.answers`, under `tag`. */
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void;
+  /** One page of the group's history: the ChangePage to this ChangeRequest comes through `Storage.answers`, under `tag`. */
+  changes(group: number, tag: number, request: Uint8Array): void;
+  /** Looks for keys whose time is over: a CommandBatch that deletes some, or nothing, comes through `Storage.answers`, under `tag`. */
+  expired(group: number, tag: number): void;
+  /** The log time before which no key expires, as far as the group is evaluated; Infinity: none ever does. */
+  dueAt(group: number): number;
   /** Releases a pinned view of scans; unknown ones are fine. */
   closeView(view: number): void;
   /** A value from memory, as of now, into `out`: its length; PEEK.absent; PEEK.notInMemory; PEEK.needsRoom - n: n bytes needed. */
@@ -126,6 +132,30 @@ export class NativeStateMachine implements StateMachine {
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void {
     try {
       this.#engine.scan(group, tag, slab, start, end);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  changes(group: number, tag: number, request: Uint8Array): void {
+    try {
+      this.#engine.changes(group, tag, request);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  expired(group: number, tag: number): void {
+    try {
+      this.#engine.expired(group, tag);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  dueAt(group: number): number {
+    try {
+      return this.#engine.dueAt(group);
     } catch (thrown) {
       throw eraftError(thrown);
     }

@@ -1,0 +1,144 @@
+// ChangeRequest and ChangePage: the history of a group, page by page.
+import { Builder } from 'flatbuffers';
+import { LIMITS } from '../base/limits.js';
+import { FRAME, frameOf } from './frame.js';
+import { ChangePage as WirePage } from './generated/command/change-page.js';
+import { ChangeRequest as Wire } from './generated/command/change-request.js';
+import { malformed, readU64, TableReader } from './table.js';
+
+export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, turn: 5, message: 6 } as const;
+export const CAUSE = { write: 0, expired: 1 } as const;
+
+const HEADER_BYTES = 24;
+const CLUSTER_DIGITS = 32;
+
+/** A place in the history of a group. */
+export interface HistoryPlace {
+  /** Empty: any. */
+  readonly cluster: string;
+  readonly group: number;
+  readonly position: number;
+}
+
+export interface ChangeRequest extends HistoryPlace {
+  /** Inclusive; empty: from the start. */
+  readonly first: Uint8Array;
+  /** Exclusive; empty: to the end. */
+  readonly end: Uint8Array;
+  /** Keys from this one on are to be told as they are; empty: none. */
+  readonly unsent: Uint8Array;
+  /** Bit n: changes of kind n. */
+  readonly kinds: number;
+  readonly pageBytes: number;
+  readonly keysOnly: boolean;
+  /** For a change, or until most of its deadline has passed. */
+  readonly waits: boolean;
+}
+
+/** A watch frame whose header (request, deadline) is still to be stamped. */
+export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
+  const { position, kinds, pageBytes, keysOnly, waits } = request;
+  const b = new Builder(256);
+  const first = Wire.createFirstVector(b, request.first);
+  const end = Wire.createEndVector(b, request.end);
+  const unsent = Wire.createUnsentVector(b, request.unsent);
+  const cluster = b.createString(request.cluster);
+  b.finish(
+    Wire.createChangeRequest(b, BigInt(position), first, end, unsent, kinds, pageBytes, keysOnly, waits, cluster),
+  );
+  return frameOf(FRAME.watch, request.group, 0, 0, b.asUint8Array());
+}
+
+/** Keys are copies. @throws ERAFT_BAD_REQUEST */
+export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequest {
+  const table = new TableReader(body);
+  return {
+    group,
+    position: table.u64(0),
+    first: keyAt(table, 1),
+    end: keyAt(table, 2),
+    unsent: keyAt(table, 3),
+    kinds: table.u8(4),
+    pageBytes: table.u32(5),
+    keysOnly: table.bool(6),
+    waits: table.bool(7),
+    cluster: table.string(8, CLUSTER_DIGITS),
+  };
+}
+
+/** The answer that nothing has changed up to `position`. */
+export function encodeNoChanges(position: number, group: number, request: number): Uint8Array {
+  const b = new Builder(64);
+  b.finish(WirePage.createChangePage(b, BigInt(position), BigInt(position), 0, 0));
+  return frameOf(FRAME.changes, group, request, 0, b.asUint8Array());
+}
+
+/** A ChangePage: `next()` first, then the fields of the current change. Valid as long as the body. @throws ERAFT_BAD_REQUEST */
+export class ChangeReader {
+  /** For the next request. */
+  readonly onward: number;
+  readonly unsent: Uint8Array;
+  /** Where the history ends at the replica that has answered. */
+  readonly last: number;
+  /** Of the current change, in the body: its value begins where its key ends. */
+  keyAt = 0;
+  valueAt = 0;
+  endAt: number;
+  readonly #view: DataView;
+  readonly #end: number;
+  #at = 0;
+
+  constructor(body: Uint8Array) {
+    const table = new TableReader(body);
+    this.#view = table.view;
+    this.onward = table.u64(0);
+    this.last = table.u64(1);
+    this.unsent = keyAt(table, 2);
+    const { start, count } = table.vector(3, 1);
+    this.endAt = start;
+    this.#end = start + count;
+  }
+
+  next(): boolean {
+    if (this.endAt === this.#end) return false;
+    this.#at = this.endAt;
+    this.keyAt = this.#at + HEADER_BYTES;
+    if (this.keyAt > this.#end) throw malformed('a change without its header');
+    this.valueAt = this.keyAt + this.#view.getUint16(this.#at + 2, true);
+    this.endAt = this.valueAt + this.#view.getUint32(this.#at + 4, true);
+    if (this.endAt > this.#end) throw malformed('a change longer than its page');
+    return true;
+  }
+
+  get kind(): number {
+    return this.#view.getUint8(this.#at);
+  }
+
+  get cause(): number {
+    return this.#view.getUint8(this.#at + 1);
+  }
+
+  /** Of a split: the new group. */
+  get revision(): number {
+    return readU64(this.#view, this.#at + 8);
+  }
+
+  get position(): number {
+    return readU64(this.#view, this.#at + 16);
+  }
+}
+
+/** Where the history ends, as the result of a command tells; and the key behind the last of its group. @throws ERAFT_BAD_REQUEST */
+export function decodeHistoryEnd(position: number, told: Uint8Array): HistoryPlace & { readonly end: Uint8Array } {
+  const endAt = 4 + CLUSTER_DIGITS / 2;
+  if (told.length < endAt) throw malformed('a position without its group');
+  const bytes = Buffer.from(told.buffer, told.byteOffset, told.length);
+  const end = new Uint8Array(told.subarray(endAt));
+  return { position, group: bytes.readUInt32LE(0), cluster: bytes.toString('hex', 4, endAt), end };
+}
+
+function keyAt(table: TableReader, slot: number): Uint8Array {
+  const { start, count } = table.vector(slot, 1);
+  if (count > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${count} bytes`);
+  return new Uint8Array(table.bytes.subarray(start, start + count));
+}
