@@ -16,6 +16,8 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   kv: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host'],
   server: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client'],
   embed: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client'],
+  engine: ['base', 'proto', 'kv', 'client', 'embed'],
+  simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'embed', 'engine'],
   cli: [
     'base',
     'proto',

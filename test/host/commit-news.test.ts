@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { CommitNews } from '../../ts/host/commit-news.js';
 import { Tide } from '../../ts/host/tide.js';
 import type { Heartbeat, Message } from '../../ts/raft/messages.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 const heartbeat = (to: number, commit: number, round = 0, term = 3): Heartbeat => ({
   type: 'heartbeat',

@@ -10,7 +10,7 @@ import { Membership } from '../../ts/host/membership.js';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { Buffers } from '../../ts/host/stage.js';
 import type { GroupRecovery } from '../../ts/storage/index.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 const RECOVERY = {
   term: 3,

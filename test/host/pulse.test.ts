@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LogClock } from '../../ts/host/log-clock.js';
 import { Pulse } from '../../ts/host/pulse.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 test('one tick per timer call; after a gap what has arrived comes first, and the tick says that it comes after a pause', () => {
   const time = new VirtualTime();

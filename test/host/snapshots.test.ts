@@ -12,7 +12,7 @@ import type { RaftNode } from '../../ts/raft/index.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import type { Network } from '../../ts/transport/network.js';
 import { diskWithSnapshot, emptyDisk, MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 class Fixture {
   readonly clock = new ProcessClock(new VirtualTime());

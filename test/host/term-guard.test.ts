@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TermGuard } from '../../ts/host/term-guard.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 test('a replica that was away for weeks hears of any number of elections; nobody takes the last term', () => {
   const time = new VirtualTime();

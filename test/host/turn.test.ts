@@ -11,7 +11,7 @@ import { Tags } from '../../ts/host/tags.js';
 import { Tide } from '../../ts/host/tide.js';
 import { Deadlines, Pending } from '../../ts/kv/pending.js';
 import type { StateMachine } from '../../ts/storage/index.js';
-import { ProcessClock, VirtualTime } from './virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 test('batches of a turn are joined behind room for one header, padded, up to the largest entry', () => {
   const proposals = new Proposals<string>(new Buffers());

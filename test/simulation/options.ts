@@ -1,7 +1,7 @@
 // Everything about a run that chance decides beforehand, drawn from its seed alone. Printed before the run; each can be given
 // instead, to find out what a failure needs.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { Chance } from './chance.js';
+import { Chance } from '../../ts/simulation/chance.js';
 import { ASKED_FAULTS, FAULTS, type FaultName } from './faults/names.js';
 
 export interface RunOptions {

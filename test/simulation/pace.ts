@@ -1,4 +1,4 @@
-import type { VirtualTime } from '../host/virtual-clock.js';
+import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Finding } from './watch.js';
 
 const LOOK_MS = 20;

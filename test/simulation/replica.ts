@@ -18,7 +18,7 @@ import {
   type StorageTuning,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { ProcessClock, type VirtualTime } from '../host/virtual-clock.js';
+import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Disk } from './disk.js';
 import { Holdings, type HoldingsWatch } from './holdings.js';
 import { WatchedStorage } from './watched-storage.js';

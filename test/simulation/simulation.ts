@@ -18,7 +18,7 @@
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
 import { Atlas } from './atlas.js';
 import { Callers } from './callers.js';
-import { Chance } from './chance.js';
+import { Chance } from '../../ts/simulation/chance.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
 import type { Trouble } from './excuses.js';
@@ -36,9 +36,9 @@ import { Processes } from './processes.js';
 import { Recovery } from './recovery.js';
 import type { Replica } from './replica.js';
 import { replicaOptions } from './replica-options.js';
-import { Trace } from './trace.js';
+import { Trace } from '../../ts/simulation/trace.js';
 import { Finding, Watch } from './watch.js';
-import { Weather } from './weather.js';
+import { Weather } from '../../ts/simulation/weather.js';
 import { Workload } from './workload.js';
 
 export interface Outcome {

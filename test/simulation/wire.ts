@@ -1,5 +1,5 @@
 // One TCP connection between a client and a replica: in order, and broken without a word at times.
-import type { ProcessClock, VirtualTime } from '../host/virtual-clock.js';
+import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Replica } from './replica.js';
 
 export interface WireOptions {

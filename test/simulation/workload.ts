@@ -1,7 +1,7 @@
 // What clients ask of the cluster: operations of every kind on few keys, each written value unlike any other.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation } from '../../ts/client/key-value.js';
-import type { Chance } from './chance.js';
+import type { Chance } from '../../ts/simulation/chance.js';
 import type { Change, Condition, HistoryRecorder, Input, Output, Seen } from './linearizability/history.js';
 
 export type Store = KeyValue<string, string>;

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
 import type { NetworkHost } from '../../ts/transport/network.js';
-import { ProcessClock, VirtualTime } from '../host/virtual-clock.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 /** A replica that says its term and notes those that it hears. */
 class Speaker implements NetworkHost {

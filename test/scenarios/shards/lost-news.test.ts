@@ -5,7 +5,7 @@ import { LinkedKeyValue } from '../../../ts/client/linked-key-value.js';
 import { LocalLink } from '../../../ts/client/local-link.js';
 import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
-import { ProcessClock } from '../../host/virtual-clock.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { ShardedStore } from './store.js';
 
 const SPLITS = '369';

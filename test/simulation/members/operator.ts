@@ -5,7 +5,7 @@
 // does not recover from is a defect.
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import type { Chance } from '../chance.js';
+import type { Chance } from '../../../ts/simulation/chance.js';
 import { type Stage, span } from '../faults/stage.js';
 import type { Replica } from '../replica.js';
 import { ask } from './ask.js';

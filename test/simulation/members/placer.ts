@@ -7,7 +7,7 @@ import {
   encodePlacementRequest,
   type PlacementRequest,
 } from '../../../ts/proto/placement.js';
-import type { Chance } from '../chance.js';
+import type { Chance } from '../../../ts/simulation/chance.js';
 import type { Stage } from '../faults/stage.js';
 import { askAt } from './ask.js';
 

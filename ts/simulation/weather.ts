@@ -1,8 +1,7 @@
 // What becomes of the frames between replicas: delays, losses, copies, another order, and ways that are clogged.
-import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
-import { type Fate, isRaftFrame } from '../../ts/transport/memory-network.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
+import { type Fate, isRaftFrame } from '../transport/memory-network.js';
 import type { Chance } from './chance.js';
-import type { RunOptions } from './options.js';
 
 const LATE_MS = 2_000;
 const LOST: Fate = { delays: [], inOrder: true };
@@ -14,15 +13,18 @@ export interface Damage {
   readonly ownChecksum: boolean;
 }
 
+/** Delays of all frames, and the chances that one of Raft is lost, copied or overtaken. */
+export type Climate = Readonly<Record<'latencyMs' | 'jitterMs' | 'loss' | 'duplication' | 'reordering', number>>;
+
 export class Weather {
   /** False: nothing is lost, copied or out of order any more. */
   bad = true;
-  readonly #options: RunOptions;
+  readonly #options: Climate;
   readonly #chance: Chance;
   readonly #clogged = new Map<string, number>(); // way to ms
   readonly #flips = new Map<string, number>(); // way to frames
 
-  constructor(options: RunOptions, chance: Chance) {
+  constructor(options: Climate, chance: Chance) {
     this.#options = options;
     this.#chance = chance;
   }

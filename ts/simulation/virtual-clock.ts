@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../ts/base/clock.js';
+import type { Clock, Timer } from '../base/clock.js';
 
 interface Event extends Timer {
   readonly at: number;

@@ -1,4 +1,4 @@
-import { seededRandom } from '../../ts/base/random.js';
+import { seededRandom } from '../base/random.js';
 
 /** Draws from a seed. Each part of a run has a stream of its own, so that one part can change and the others do not. */
 export class Chance {
