@@ -41,6 +41,9 @@ export const ERRORS = {
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' }, // no common protocol version or feature level
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
   ERAFT_CROSS_SHARD: { wire: 30, retryable: false, outcome: 'not-applied' }, // needs several shards at one moment
+  // The caller.
+  ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
+  ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
   // The replica and its environment.
   ERAFT_CONFIG: { wire: 40, retryable: false, outcome: 'none' },
   ERAFT_DATA_LOCKED: { wire: 41, retryable: false, outcome: 'none' },

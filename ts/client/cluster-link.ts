@@ -348,5 +348,5 @@ export class ClusterLink implements Link {
 }
 
 function isForGood({ code }: EraftError): boolean {
-  return code === 'ERAFT_WRONG_CLUSTER' || code === 'ERAFT_VERSION' || code === 'ERAFT_CONFIG';
+  return ['ERAFT_WRONG_CLUSTER', 'ERAFT_VERSION', 'ERAFT_CONFIG', 'ERAFT_UNAUTHENTICATED'].includes(code);
 }

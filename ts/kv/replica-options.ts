@@ -13,6 +13,7 @@ import { isWildcard, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
 import { TcpNetwork } from '../transport/tcp-network.js';
+import type { AccessPolicy } from './access.js';
 import type { Folder, Joined, Newcomer } from './data-folder.js';
 import { foundersOf } from './founders.js';
 
@@ -47,6 +48,8 @@ export interface ReplicaOptions {
   readonly clientAddress?: string | undefined;
   /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
   readonly labels?: Labels | undefined;
+  /** Who is let in at its doors, and what they may do. Default: everybody, everything. */
+  readonly access?: AccessPolicy | undefined;
   readonly logger?: Logger | undefined;
   /** false: an idle replica does not keep the process running. Default true. */
   readonly keepAlive?: boolean | undefined;

@@ -10,6 +10,7 @@ import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
 import type { Network } from '../transport/network.js';
+import { OPEN_TO_ALL } from './access.js';
 import { openFolder } from './data-folder.js';
 import { leave } from './departure.js';
 import { Counters, type MetricsSnapshot } from './metrics.js';
@@ -115,6 +116,7 @@ export class ReplicaNode {
         counters,
         replica: id,
         clientAddress,
+        access: options.access ?? OPEN_TO_ALL,
         founders: storage.identity.founders,
         version: build.version,
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,

@@ -17,10 +17,9 @@ import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
 import { FEATURE, type Hello } from '../proto/control-frames.js';
-import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
-import { decodeMembersRequest } from '../proto/members.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
-import { malformed } from '../proto/table.js';
+import type { AccessPolicy } from './access.js';
+import { serveGuest } from './guests.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Guest } from '../transport/network.js';
 import { BackupBytes } from './backup-bytes.js';
@@ -51,6 +50,7 @@ export type { LeaderHint } from './leader-hints.js';
 
 export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'notLeader'>, GreetingOptions {
   readonly clientAddress: string;
+  readonly access: AccessPolicy;
   /** Of the data folder. */
   readonly founders: string;
   /** Of its log. */
@@ -66,6 +66,8 @@ export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'no
 
 export class KvService implements HostService<Pending> {
   readonly replica: ReplicaId;
+  /** For the doors to ask: `handle` serves whatever they let through. */
+  readonly access: AccessPolicy;
   readonly snapshots: SnapshotDesk;
   readonly #bytes: BackupBytes;
   readonly #backups: Backups;
@@ -94,6 +96,7 @@ export class KvService implements HostService<Pending> {
 
   constructor(options: KvServiceOptions) {
     this.replica = options.replica;
+    this.access = options.access;
     this.snapshots = new SnapshotDesk(options.host);
     this.#options = options;
     this.#host = options.host;
@@ -337,19 +340,8 @@ export class KvService implements HostService<Pending> {
     this.#router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
   }
 
-  /** It may ask to belong to the cluster, and nothing else. */
   onGuest(frame: Uint8Array, guest: Guest): void {
-    const { kind } = readFrameHeader(frame);
-    const isWelcome = kind === FRAME.members && decodeMembersRequest(frameBody(frame)).what === 'join';
-    if (!isWelcome) throw malformed('a question that only clients may ask');
-    this.handle(frame, {
-      get alive() {
-        return guest.alive;
-      },
-      reply: (said) => {
-        if (said[0] !== FRAME.leader) guest.answer(said); // that is for whoever stays
-      },
-    });
+    serveGuest(this, frame, guest);
   }
 
   onConnected(id: ReplicaId, connected: boolean): void {

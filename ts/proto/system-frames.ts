@@ -4,6 +4,7 @@ import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
 import { ScanRequest } from './generated/command/scan-request.js';
+import { TableReader } from './table.js';
 
 export type SystemCommand =
   | { readonly put: string; readonly value: string }
@@ -12,6 +13,15 @@ export type SystemCommand =
 
 const KIND = { put: 1, delete: 3, increment: 4, transact: 6, absent: 19 } as const;
 const PAGE_BYTES = 1024 * 1024;
+
+/** Of the field `system` in the body of each kind of frame that has it. */
+const SYSTEM_SLOT: Readonly<Record<number, number>> = { [FRAME.write]: 6, [FRAME.read]: 5, [FRAME.scan]: 9 };
+
+/** Is it about these rows, instead of the keys of clients? @throws ERAFT_BAD_REQUEST */
+export function isSystemRequest(kind: number, body: Uint8Array): boolean {
+  const slot = SYSTEM_SLOT[kind];
+  return slot !== undefined && new TableReader(body).u8(slot) !== 0;
+}
 
 interface Part {
   readonly kind: number;

@@ -6,6 +6,8 @@
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
+import type { Caller } from '../kv/access.js';
+import { needsOfFrame } from '../kv/frame-needs.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, type FrameHeader, readFrameHeader, requestOf } from '../proto/frame.js';
@@ -25,6 +27,8 @@ export interface ConnectionShared {
   /** Must not keep the process running. */
   readonly clock: Clock;
   readonly unread: Unread;
+  /** Who speaks on it, or why it is not let in. */
+  identify(front: FrontConnection): Caller | EraftError;
   /** Hands a frame to the service. */
   handle(frame: Uint8Array, from: Requester): void;
   /** The leader as it is known now, as a frame. */
@@ -50,6 +54,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #hub: ConnectionShared;
   readonly #front: FrontConnection;
   #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
+  /** Known from its hello on. */
+  #caller: Caller | undefined;
   /** Request number to bytes of its frame. */
   readonly #inFlight = new Map<number, number>();
   #inFlightBytes = 0;
@@ -91,7 +97,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#count();
-    if (this.#state === 'open') this.#take(header, bytes);
+    if (this.#state === 'open' && this.#caller !== undefined) this.#take(this.#caller, header, bytes);
     else this.#greet(header, bytes);
   }
 
@@ -230,6 +236,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#refuseConnection(error, CLOSE.protocol);
       return;
     }
+    const caller = this.#hub.identify(this.#front);
+    if (EraftError.is(caller)) {
+      this.#refuseConnection(caller, CLOSE.policy);
+      return;
+    }
+    this.#caller = caller;
     this.#state = 'greeting';
     this.#hub.handle(bytes, this);
     this.#tellLeader();
@@ -258,7 +270,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   // ---- frames
 
-  #take(header: FrameHeader, bytes: Uint8Array): void {
+  #take(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
     const { limits } = this.#hub;
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
       const why = header.kind === FRAME.hello ? 'a second hello' : `request number ${header.request} is 0 or in use`;
@@ -278,7 +290,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#overloaded(header, `${limits.bytesInFlightMax} bytes of this connection are unanswered`);
       return;
     }
-    const refusal = this.#hub.admit(bytes.length, this.#inFlightBytes);
+    const refusal = caller.refusal(needsOfFrame, bytes) ?? this.#hub.admit(bytes.length, this.#inFlightBytes);
     if (refusal !== undefined) {
       this.#answerError(header, refusal);
       return;

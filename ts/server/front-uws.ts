@@ -139,7 +139,7 @@ class UwsFront implements Front {
       return;
     }
     response.upgrade(
-      { connection: new UwsConnection(this.#options) },
+      { connection: new UwsConnection(this.#options, request.getHeader('authorization')) },
       request.getHeader('sec-websocket-key'),
       request.getHeader('sec-websocket-protocol'),
       request.getHeader('sec-websocket-extensions'),
@@ -164,13 +164,15 @@ function tryPort(host: string, port: number): Promise<{ port: number; error?: Er
 }
 
 class UwsConnection implements FrontConnection {
+  readonly authorization: string;
   remote = '';
   readonly copies = true;
   readonly #inbox: FrameInbox;
   #ws: UwsSocket<UserData> | undefined;
   #events: ConnectionEvents | undefined;
 
-  constructor({ pausedBytesMax, held }: FrontOptions) {
+  constructor({ pausedBytesMax, held }: FrontOptions, authorization: string) {
+    this.authorization = authorization;
     this.#inbox = new FrameInbox(pausedBytesMax, held, (bytes, binary) => this.#events?.frame(bytes, binary));
   }
 

@@ -132,7 +132,7 @@ class NodeFront implements Front {
       return;
     }
     this.#sockets.handleUpgrade(request, socket, head, (ws) => {
-      const connection = new NodeConnection(ws, socket, this.#options, request.socket.remoteAddress);
+      const connection = new NodeConnection(ws, socket, this.#options, request);
       this.#connections.add(connection);
       ws.once('close', () => this.#connections.delete(connection));
       connection.attach(this.#handlers.open(connection));
@@ -160,6 +160,7 @@ class NodeFront implements Front {
 
 class NodeConnection implements FrontConnection {
   readonly remote: string;
+  readonly authorization: string;
   readonly #ws: WebSocket;
   readonly #socket: Duplex;
   readonly #bufferedBytesMax: number;
@@ -168,14 +169,15 @@ class NodeConnection implements FrontConnection {
   #events: ConnectionEvents | undefined;
   #heard = true;
 
-  constructor(ws: WebSocket, socket: Duplex, options: FrontOptions, remote: string | undefined) {
+  constructor(ws: WebSocket, socket: Duplex, options: FrontOptions, request: IncomingMessage) {
     this.#ws = ws;
     this.#socket = socket;
     this.#bufferedBytesMax = options.bufferedBytesMax;
     this.#inbox = new FrameInbox(options.pausedBytesMax, options.held, (bytes, binary) =>
       this.#events?.frame(bytes, binary),
     );
-    this.remote = remote ?? '';
+    this.remote = request.socket.remoteAddress ?? '';
+    this.authorization = request.headers.authorization ?? '';
     this.#onWritten = () => {
       if (this.#open) this.#events?.drained();
     };

@@ -85,6 +85,8 @@ export interface FrontResponse {
 /** One WebSocket connection. Every method is a no-op once it is closed. */
 export interface FrontConnection {
   readonly remote: string;
+  /** That header of the request that opened it. */
+  readonly authorization?: string;
   /** What was sent and not yet taken by the operating system. Bytes. */
   readonly bufferedBytes: number;
   /** `send` has copied the bytes when it returns: they may be lent. */

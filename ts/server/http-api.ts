@@ -1,6 +1,9 @@
 // HTTP: for people, curl and other languages. docs/http.md is the description; each path has its handler below.
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { identify } from '../kv/access.js';
+import { credentialsOf } from './credentials.js';
+import { needsOfRequest } from './http-needs.js';
 import type { FrontRequest, FrontResponse } from './front.js';
 import { demandPlace, type Exchange, type Handler, type Served, timeoutOf, VALUE_BYTES_MAX } from './http-exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH, keyRequest } from './http-key.js';
@@ -128,9 +131,13 @@ export class HttpApi {
       const state = served === undefined ? 'this replica is still recovering its data' : 'this server is closing';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}: call again, or ask another replica`);
     }
+    const caller = identify(served.service.access, 'http', credentialsOf(request.header('authorization')));
+    if (EraftError.is(caller)) throw caller;
     // A request takes its place when all of it is there: who sends slowly holds up nobody.
     const { bodyBytesMax } = route;
     const body = bodyBytesMax > 0 && WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
+    const refusal = caller.refusal(needsOfRequest, { request, body });
+    if (refusal !== undefined) throw refusal;
     const { places } = route;
     if (places !== undefined && places.taken >= places.max) {
       throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);

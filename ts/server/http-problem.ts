@@ -72,6 +72,8 @@ const STATUS: Readonly<Record<ErrorCode, number>> = {
   ERAFT_VERSION: 400,
   ERAFT_WRONG_CLUSTER: 409,
   ERAFT_CROSS_SHARD: 409,
+  ERAFT_UNAUTHENTICATED: 401,
+  ERAFT_FORBIDDEN: 403,
   ERAFT_CONFIG: 500,
   ERAFT_DATA_LOCKED: 500,
   ERAFT_DATA_MISMATCH: 500,
@@ -101,6 +103,7 @@ export function answerOf(error: unknown, repeatable = false): Answer {
   const again = status === 429 || status === 503 || (repeatable && status === 504);
   const headers: Record<string, string> = {};
   if (again) headers['Retry-After'] = RETRY_AFTER_SECONDS;
+  if (status === 401) headers['WWW-Authenticate'] = 'Basic realm="eraft"';
   const body = {
     code: error.code,
     message: error.message,

@@ -1,0 +1,62 @@
+// What a caller must be allowed to do for a client frame. A frame is served whole or not at all.
+import { compareBytes } from '../base/bytes.js';
+import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../proto/change-frames.js';
+import { COMMAND, type DecodedCommand, decodeCommands } from '../proto/command-batch.js';
+import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
+import { decodeMembersRequest } from '../proto/members.js';
+import { decodePlacementRequest } from '../proto/placement.js';
+import { decodeReadKeys } from '../proto/read-batch.js';
+import { decodeScanRequest } from '../proto/scan-frames.js';
+import { isSystemRequest } from '../proto/system-frames.js';
+import { ADMIN, type Need, needOfKey, OBSERVE } from './access.js';
+
+const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
+const WITHOUT_KEY = kinds('register', 'transact');
+const READING = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
+const WRITING = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
+
+/** @throws EraftError ERAFT_BAD_REQUEST */
+export function needsOfFrame(frame: Uint8Array): readonly Need[] {
+  const { kind, group } = readFrameHeader(frame);
+  const body = frameBody(frame);
+  if (isSystemRequest(kind, body)) return [ADMIN];
+  switch (kind) {
+    case FRAME.hello:
+    case FRAME.shards:
+    case FRAME.closeView:
+      return [];
+    case FRAME.write:
+      return decodeCommands(body).flatMap(needsOfCommand);
+    case FRAME.read:
+      return decodeReadKeys(body).map((key) => needOfKey('read', key));
+    case FRAME.scan: {
+      const { first, end } = decodeScanRequest(body);
+      return [{ right: 'read', keys: { first, end } }];
+    }
+    case FRAME.watch:
+      return needsOfWatch(decodeChangeRequest(body, group));
+    case FRAME.status:
+      return [OBSERVE];
+    case FRAME.members:
+      return [decodeMembersRequest(body).what === 'list' ? OBSERVE : ADMIN];
+    case FRAME.placement:
+      return [decodePlacementRequest(body).what === 'shards' ? OBSERVE : ADMIN];
+    default:
+      return [ADMIN];
+  }
+}
+
+function needsOfCommand({ kind, key, value }: DecodedCommand): Need[] {
+  if (WITHOUT_KEY.has(kind)) return [];
+  if (READING.has(kind)) return [needOfKey('read', key)];
+  if (WRITING.has(kind)) return [needOfKey('write', key)];
+  return [kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN];
+}
+
+function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
+  const range: Need = { right: 'read', keys: { first, end } };
+  if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
+  // A waiter for a lock names no key, but the secret id of its own request.
+  const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+  return isOwnTurn ? [] : [range];
+}
