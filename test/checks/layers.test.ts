@@ -15,7 +15,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   host: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster'],
   kv: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host'],
   server: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client'],
-  embed: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client'],
+  embed: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client', 'server'],
   engine: ['base', 'proto', 'kv', 'client', 'embed'],
   simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'embed', 'engine'],
   cli: [
@@ -164,6 +164,20 @@ test('the client never reaches the addon', () => {
   };
   for (const file of files.filter((name) => name === 'ts/client.ts' || roomOf(name) === 'client')) visit(file);
   assert.ok(!reached.has(LOADER));
+});
+
+test('importing eraft loads no server and no library but flatbuffers', () => {
+  const reached = new Set(['ts/index.ts']);
+  for (const file of reached) {
+    if (!imports.has(file)) continue;
+    for (const { specifier, typeOnly } of importsOf(readText(file).replaceAll(/\bimport\(/g, '('))) {
+      if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
+    }
+  }
+  assert.deepEqual(
+    [...reached].filter((name) => !/^(ts\/|node:)/.test(name)),
+    ['flatbuffers'],
+  );
 });
 
 test('napi is named in native/binding alone', () => {

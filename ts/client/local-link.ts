@@ -24,27 +24,41 @@ const LOCAL_LIMITS: LinkLimits = {
   inflightBatchesMax: LIMITS.sessionWindow,
 };
 
-/** No handshake, no leader to follow (the replica forwards), and never down, unless an answer was malformed. */
+/** No handshake, no leader to follow (the replica forwards), and never down, unless an answer was malformed or its service has gone. */
 export class LocalLink implements Link {
-  readonly #service: FrameService;
+  #service: FrameService | undefined;
   #end: LocalEnd | undefined;
   readonly #room: () => Room;
   #events: LinkEvents | undefined;
 
   /** room: for answers to whoever uses this link. Default: any, as the answers are theirs to hold. */
-  constructor(service: FrameService, room: () => Room = () => 'any') {
+  constructor(service: FrameService | undefined, room: () => Room = () => 'any') {
     this.#service = service;
     this.#room = room;
   }
 
   open(events: LinkEvents): void {
     this.#events = events;
+    if (this.#service === undefined || this.#end !== undefined) return;
     this.#end = new LocalEnd(events, this.#room);
     events.up(LOCAL_LIMITS);
   }
 
+  /** Its service has gone: it is down until `arrive`. */
+  leave(reason: EraftError): void {
+    this.#service = undefined;
+    this.#drop();
+    this.#events?.down(reason);
+  }
+
+  /** The same replica is reached through this from now on. */
+  arrive(service: FrameService): void {
+    this.#service = service;
+    if (this.#events !== undefined) this.open(this.#events);
+  }
+
   send(frame: Uint8Array): void {
-    if (this.#end !== undefined) this.#service.handle(frame, this.#end);
+    if (this.#end !== undefined) this.#service?.handle(frame, this.#end);
   }
 
   learn(): void {

@@ -1,29 +1,39 @@
 // ts/embed: a replica inside the user's process, with the same interface as a client.
 //
 // In:   StoreOptions. Out: Store, which is LinkedKeyValue over a link that ends in the replica's own service.
-// Not:  serving others (ts/server): peers reach an embedded replica, clients of other processes do not.
-// May import: ts/kv, ts/client and below.
+// Not:  what is served (ts/server): doors.ts opens it, for a store that is told to.
+// May import: ts/server, ts/kv, ts/client and below. Start here, then home.ts; shared/folder.ts for several processes.
 import { EventEmitter } from 'node:events';
 import { type Bytes, byteLength, copyBytes, demandBytes, type OwnBytes } from '../base/bytes.js';
 import { safeLogger } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
 import { LIMITS } from '../base/limits.js';
-import type { Logger } from '../base/logger.js';
-import { clearInterval, setInterval } from '../base/timers.js';
+import { type Logger, SILENT } from '../base/logger.js';
 import type { E, Encoding, KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
-import { LocalLink } from '../client/local-link.js';
+import { flagOf } from '../client/options.js';
+import { closedError } from '../client/view.js';
 import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
+import type { MetricsSnapshot } from '../kv/metrics.js';
 import { type Newcomer, ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
 import type { ReplicaRole } from '../kv/status.js';
 import { STORAGE_DEFAULTS } from '../storage/index.js';
+import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
+import { type Home, ownHome } from './home.js';
 import { askToJoin } from './joining.js';
+import { keepingAlive } from './keep-alive.js';
 import { type RecoverOptions, recover } from './recovery.js';
+import { SHARED_STORAGE, SharedFolder } from './shared/folder.js';
 
 export interface StoreOptions {
-  /** The data folder; made when it does not exist. One store has it open at a time, across processes and threads. */
+  /** The data folder; made when it does not exist. One store has it open at a time, across processes and threads, unless it is `shared`. */
   readonly dir: string;
+  /**
+   * Several processes or threads of one machine open this folder, all with the same options. One of them holds it and serves the others;
+   * when it ends, another one takes over. Default false.
+   */
+  readonly shared?: boolean | undefined;
   /** Reject with ERAFT_DATA_MISSING when `dir` holds no store, instead of making a new one there. Default false. */
   readonly mustExist?: boolean | undefined;
   /** This replica, one of `peers`. Not needed by a store alone. */
@@ -37,7 +47,7 @@ export interface StoreOptions {
   readonly join?: string | readonly string[] | undefined;
   /** Where to listen for the other replicas, `host:port`; default `peers[id]`. With it, others can join a store alone. */
   readonly listen?: string | undefined;
-  /** Where clients reach this replica, told to others; an embedded replica serves none by itself. */
+  /** Where clients reach this replica, told to others. Default: where `serve` listens. */
   readonly advertise?: string | undefined;
   /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
   readonly labels?: ReplicaOptions['labels'];
@@ -61,30 +71,40 @@ export interface StoreEvents {
   state: [role: ReplicaRole, term: number];
   /** The replica has met an error that it cannot survive, as of its disk: from now on every call rejects with it. */
   failed: [error: EraftError];
+  /** The holder of a shared folder has gone, and this store holds it now. */
+  takeover: [];
 }
 
 type Listener<N extends keyof StoreEvents> = (...args: StoreEvents[N]) => void;
 
-/** Often enough to exist; a timer that keeps the process alive while something is awaited. */
-const KEEP_ALIVE_MS = 60_000;
+/** For tests. */
+export type StoreEnvironment = Pick<ReplicaOptions, 'access' | 'environment'>;
 
 /** A durable, replicated, ordered key-value store in this process. See `KeyValue` for what it can do. */
 export class Store extends LinkedKeyValue {
-  readonly #node: ReplicaNode;
+  readonly #home: Home;
+  readonly #settings: DoorSettings;
   readonly #events = new EventEmitter<StoreEvents>();
+  #doors: Doors | undefined;
+  #isClosed = false;
 
-  private constructor(node: ReplicaNode, timeoutMs: number | undefined) {
-    const link = new LocalLink(node.service);
+  private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
+    const { link, events } = home;
     super({ link, ...(timeoutMs === undefined ? {} : { timeoutMs }) });
-    this.#node = node;
+    this.#home = home;
+    this.#settings = settings;
     let isOut = false; // once is enough to tell so
-    node.events.on('leader', (leader) => {
+    events.on('leader', (leader) => {
       if (isOut && leader.removed === true) return;
       isOut = leader.removed === true;
       this.#events.emit('leader', leader);
     });
-    node.events.on('state', (role, term) => this.#events.emit('state', role, term));
-    node.events.on('failed', (error) => {
+    events.on('state', (role, term) => this.#events.emit('state', role, term));
+    events.on('takeover', (node) => {
+      this.#doors?.takeOver(node);
+      this.#events.emit('takeover');
+    });
+    events.on('failed', (error) => {
       link.end(error);
       this.#events.emit('failed', error);
     });
@@ -97,14 +117,25 @@ export class Store extends LinkedKeyValue {
    *   cluster or replica), ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_VERSION (eraft is too old), ERAFT_IO,
    *   ERAFT_CONFIG, ERAFT_PORT_IN_USE
    */
-  static async open(options: StoreOptions): Promise<Store> {
-    const { timeoutMs, listen, advertise, join: endpoints, ...rest } = checked(options);
+  static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
+    const { timeoutMs, listen, advertise, shared = false, join: endpoints, ...rest } = checked(options);
     const alone = Object.keys(options.peers ?? {}).length === 0 && listen === undefined;
     const join = endpoints === undefined ? undefined : (newcomer: Newcomer) => askToJoin(endpoints, newcomer);
     // An idle store alone must not keep the process running; a replica has peers to answer.
     const logger = rest.logger && safeLogger(rest.logger);
-    const replica = { ...rest, join, logger, peerListen: listen, clientAddress: advertise, keepAlive: !alone };
-    return new Store(await keepingAlive(ReplicaNode.open(replica)), timeoutMs);
+    const replica = {
+      ...rest,
+      ...environment,
+      join,
+      logger,
+      peerListen: listen,
+      clientAddress: advertise,
+      keepAlive: !alone,
+    };
+    const opening: Promise<Home> = shared
+      ? SharedFolder.open(replica, timeoutMs)
+      : ReplicaNode.open(replica).then(ownHome);
+    return new Store(await keepingAlive(opening), timeoutMs, { advertise, shared, logger: logger ?? SILENT });
   }
 
   /**
@@ -122,20 +153,25 @@ export class Store extends LinkedKeyValue {
 
   /** 32 hexadecimal digits, drawn when the cluster forms; '' until then. */
   get clusterId(): string {
-    return this.#node.clusterId;
+    return this.#home.facts.clusterId;
   }
 
   get id(): number {
-    return this.#node.id;
+    return this.#home.facts.replica;
   }
 
   /** The leader as this replica knows it; id 0: none. */
   get leader(): { readonly id: number; readonly address: string } {
-    return this.#node.service.leader;
+    return this.#home.facts.leader;
   }
 
   get role(): ReplicaRole {
-    return this.#node.service.role;
+    return this.#home.facts.role;
+  }
+
+  /** false: the folder is shared, and the replica runs in another process or thread. */
+  get holdsFolder(): boolean {
+    return this.#home.node !== undefined;
   }
 
   /**
@@ -144,13 +180,46 @@ export class Store extends LinkedKeyValue {
    * @throws EraftError (rejects) ERAFT_UNAVAILABLE after `timeoutMs` (default: never), ERAFT_FAILED, ERAFT_CLOSED
    */
   async ready(o: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
-    await keepingAlive(this.#node.ready(o.timeoutMs));
+    await keepingAlive(this.#home.ready(o.timeoutMs));
+  }
+
+  /**
+   * Opens the doors of `eraft serve`: for `Client`, the command line, HTTP and Prometheus. They close with the store. Of the processes
+   * that share a folder, each calls this, and the one that holds the folder listens.
+   *
+   * @throws EraftError (rejects) ERAFT_PORT_IN_USE, ERAFT_IO, ERAFT_CONFIG (also when it serves already), ERAFT_CLOSED
+   */
+  async serve(options: ServeOptions): Promise<Serving> {
+    if (this.#isClosed) throw closedError();
+    const before = this.#doors;
+    if (before?.isClosed === false)
+      throw new EraftError('ERAFT_CONFIG', `this store serves at ${before.address} already: close that first`);
+    const doors = new Doors(options, this.#settings);
+    this.#doors = doors;
+    try {
+      await doors.open(this.#home.node);
+      if (this.#isClosed) throw closedError();
+      return doors;
+    } catch (error) {
+      await doors.close();
+      throw error;
+    }
+  }
+
+  /**
+   * The numbers of this replica that `/metrics` shows. Counters begin anew when it is opened, or taken over.
+   *
+   * @throws EraftError (rejects) ERAFT_CLOSED; ERAFT_UNAVAILABLE when no holder of a shared folder answers in time
+   */
+  async metrics(): Promise<MetricsSnapshot> {
+    if (this.#isClosed) throw closedError();
+    return await keepingAlive(this.#home.metrics());
   }
 
   /**
    * What this replica has in memory, at once: stale in a cluster, and no I/O.
    *
-   * @returns undefined: there is no such key. null: not in memory, in a shard that is not here, or answered and not written yet; `get` finds out
+   * @returns undefined: there is no such key. null: not in the memory of this process, in a shard that is not here, or answered and not written yet; `get` finds out
    * @throws TypeError, EraftError ERAFT_KEY_EMPTY, ERAFT_KEY_TOO_LARGE, ERAFT_CLOSED
    */
   peek(key: Bytes): OwnBytes | undefined | null {
@@ -165,7 +234,9 @@ export class Store extends LinkedKeyValue {
         details,
       );
     }
-    return this.#node.service.peek(copyBytes(key));
+    if (this.#isClosed) throw closedError();
+    const { node } = this.#home;
+    return node === undefined ? null : node.service.peek(copyBytes(key));
   }
 
   on<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
@@ -190,7 +261,9 @@ export class Store extends LinkedKeyValue {
   /** Waits for pending calls, then for the replica to end: after it the folder can be opened again. Idempotent. */
   override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
     await super.close(o);
-    await keepingAlive(this.#node.close());
+    this.#isClosed = true;
+    if (this.#doors !== undefined) await keepingAlive(this.#doors.leave());
+    await keepingAlive(this.#home.close());
   }
 
   /** A view whose closing closes the replica too, as closing the store does. */
@@ -206,6 +279,7 @@ export class Store extends LinkedKeyValue {
 
 const NAMES = {
   dir: true,
+  shared: true,
   mustExist: true,
   id: true,
   peers: true,
@@ -242,18 +316,14 @@ function checked(options: StoreOptions): StoreOptions {
       options.peers === undefined ? 'listen is needed: the others have to reach this replica' : 'peers is not needed';
     throw new EraftError('ERAFT_CONFIG', `${why} when it joins a cluster`);
   }
-  const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
+  const shared = flagOf(options.shared, 'shared');
+  if (shared && options.join !== undefined) {
+    const advice = 'Join once without shared; from then on open the folder with listen and shared, without join';
+    throw new EraftError('ERAFT_CONFIG', `with shared, each process would join as a replica of its own. ${advice}`);
+  }
+  const storage = shared ? { ...SHARED_STORAGE, ...options.storage } : options.storage;
+  const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = storage ?? {};
   const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
   checkLogSizes(segmentBytes, maxLogBytes);
-  return options;
-}
-
-/** The process does not end while `work` is pending, though nothing else may keep it alive. */
-async function keepingAlive<T>(work: Promise<T>): Promise<T> {
-  const timer = setInterval(() => undefined, KEEP_ALIVE_MS);
-  try {
-    return await work;
-  } finally {
-    clearInterval(timer);
-  }
+  return { ...options, storage };
 }

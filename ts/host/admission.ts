@@ -56,6 +56,8 @@ export interface AdmissionOptions {
 export class Admission {
   readonly membership: Membership;
   readonly book: PeerBook;
+  /** Where clients reach this replica. */
+  clientAddress: string;
   readonly #o: AdmissionOptions;
   readonly repair: Repair;
   /** Who is connected and joined later than the records that are applied here tell, and its address. */
@@ -77,6 +79,7 @@ export class Admission {
     },
   ) {
     this.#o = options;
+    this.clientAddress = options.clientAddress;
     this.#began = options.clock.now();
     this.book = new PeerBook(options.clock);
     this.#remarks = new Remarks(options.id, options.logger);
@@ -259,7 +262,7 @@ export class Admission {
   }
 
   hello(to: ReplicaId): PeerHello {
-    const { id, storage, clientAddress, labels, founders } = this.#o;
+    const { id, storage, labels, founders } = this.#o;
     return {
       ...infoOf(this.#o.build),
       ...this.#o.circle(),
@@ -268,7 +271,7 @@ export class Admission {
       replica: id,
       uid: this.membership.uid,
       to,
-      clientAddress,
+      clientAddress: this.clientAddress,
       labels,
       peerAddress: founders.get(id) ?? '',
       blank: this.membership.standing !== 'member',

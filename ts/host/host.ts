@@ -139,8 +139,12 @@ export class Host<W> {
     const [first, groups, admission] = [this.#first, this.#groups, this.#admission];
     await network.start(new PeerEvents(this, { ...this.#shared, first, groups, admission, service }));
     this.#pulse.start();
-    if (this.membership.ids.length === 1) this.group.node.campaign(); // nobody to wait for
-    this.#groups.touch(this.#first);
+    groups.touch(first);
+    if (this.membership.ids.length > 1) return;
+    for (const hosted of groups.all) {
+      hosted.group.node.campaign(); // nobody to wait for
+      groups.touch(hosted);
+    }
   }
 
   /** The first group: who belongs to it belongs to the cluster. */
@@ -206,6 +210,17 @@ export class Host<W> {
   /** Where a node stands, as its operator has said. */
   labelsOf(node: number): Labels {
     return node === this.#options.id ? this.#options.labels : this.#admission.book.factsOf(node).labels;
+  }
+
+  /** Where clients reach a node; '': nowhere, as far as is known. */
+  clientAddressOf(node: number): string {
+    return (node === this.#options.id ? this.#admission : this.#admission.book.factsOf(node)).clientAddress;
+  }
+
+  /** Clients reach this node there from now on. */
+  advertise(address: string): void {
+    this.#admission.clientAddress = address;
+    if (!this.#stopped) this.#options.network.announce();
   }
 
   get peers(): ReadonlyMap<ReplicaId, PeerFacts> {

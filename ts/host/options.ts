@@ -115,7 +115,7 @@ export function checkHostOptions(limits: ReplicaLimits, times: HostTimes): void 
 }
 
 /** Half a segment holds the largest record, and whatever has to stand beside it. */
-const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
+export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
 /** The log is cut by whole segments, and two more are kept ready: so many of them make it at most twice as long as asked for. */
 const LOG_SEGMENTS_MIN = 4;
 

@@ -6,9 +6,8 @@ import { notLeader } from './leader-hints.js';
 import type { Shard } from './shard.js';
 
 interface LeadersOptions extends Pick<KvContext, 'host' | 'clock' | 'counters'> {
-  /** This node, and where clients reach it. */
+  /** This node. */
   readonly replica: number;
-  readonly clientAddress: string;
 }
 
 /** Where this node sends clients that want the leader of a group. */
@@ -16,6 +15,7 @@ export class Leaders {
   readonly #o: LeadersOptions;
   readonly #shards: ReadonlyMap<number, Shard>;
   readonly #farewell = new Farewell();
+  #addresses = '';
 
   constructor(options: LeadersOptions, shards: ReadonlyMap<number, Shard>) {
     this.#o = options;
@@ -44,8 +44,16 @@ export class Leaders {
     if (hints.set(hint, endpoints)) this.#o.counters.leaderChanges++;
   }
 
+  /** An embedded replica begins and stops to serve clients while it runs. */
+  followAddresses(): void {
+    const addresses = this.#o.host.membership.ids.map((member) => this.addressOf(member)).join();
+    if (addresses === this.#addresses) return;
+    this.#addresses = addresses;
+    for (const shard of this.#shards.values()) this.lookUp(shard);
+  }
+
   /** Where clients reach a replica; '': not known. */
   addressOf(id: number): string {
-    return id === this.#o.replica ? this.#o.clientAddress : (this.#o.host.peers.get(id)?.clientAddress ?? '');
+    return this.#o.host.clientAddressOf(id);
   }
 }

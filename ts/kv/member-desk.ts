@@ -21,14 +21,12 @@ export class MemberDesk {
   readonly #context: KvContext;
   readonly #placement: PlacementDesk;
   readonly #founders: string;
-  readonly #clientAddress: string;
 
   /** @param founders - of this replica's folder */
-  constructor(context: KvContext, placement: PlacementDesk, founders: string, clientAddress: string) {
+  constructor(context: KvContext, placement: PlacementDesk, founders: string) {
     this.#context = context;
     this.#placement = placement;
     this.#founders = founders;
-    this.#clientAddress = clientAddress;
   }
 
   /**
@@ -138,7 +136,7 @@ export class MemberDesk {
       id,
       uid: host.membership.uidOf(id) ?? null,
       role: (role & ROLE.voter) !== 0 ? 'voter' : role === ROLE.learner ? 'learner' : 'leaving',
-      address: isOwn ? this.#clientAddress : (host.peers.get(id)?.clientAddress ?? ''),
+      address: host.clientAddressOf(id),
       peerAddress: host.membership.addressOf(id),
       connected: isOwn || network.connected(id),
       leader: id === host.group.node.leader,

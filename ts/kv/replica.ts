@@ -115,7 +115,6 @@ export class ReplicaNode {
         limits,
         counters,
         replica: id,
-        clientAddress,
         access: options.access ?? OPEN_TO_ALL,
         founders: storage.identity.founders,
         version: build.version,

@@ -18,10 +18,9 @@ import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
 import { FEATURE, type Hello } from '../proto/control-frames.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
-import type { AccessPolicy } from './access.js';
-import { serveGuest } from './guests.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Guest } from '../transport/network.js';
+import type { AccessPolicy } from './access.js';
 import { BackupBytes } from './backup-bytes.js';
 import { Backups } from './backups.js';
 import { Compactions } from './compactions.js';
@@ -29,6 +28,7 @@ import type { KvContext } from './context.js';
 import { Elsewhere } from './elsewhere.js';
 import { Forwards } from './forwards.js';
 import { type GreetingOptions, Greetings } from './greeting.js';
+import { serveGuest } from './guests.js';
 import type { LeaderHint, LeaderHints, LeaderListener } from './leader-hints.js';
 import { Leaders } from './leaders.js';
 import { MemberDesk } from './member-desk.js';
@@ -49,7 +49,6 @@ import { StatusBoard } from './status-board.js';
 export type { LeaderHint } from './leader-hints.js';
 
 export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'notLeader'>, GreetingOptions {
-  readonly clientAddress: string;
   readonly access: AccessPolicy;
   /** Of the data folder. */
   readonly founders: string;
@@ -149,7 +148,7 @@ export class KvService implements HostService<Pending> {
       board: this.#board,
       backups: this.#backups,
       compactions: this.#compactions,
-      members: new MemberDesk(this.#context, this.#placement, options.founders, options.clientAddress),
+      members: new MemberDesk(this.#context, this.#placement, options.founders),
       placement: this.#placement,
       viewsMax: options.viewsMax,
       viewIdleMs: options.viewIdleMs,
@@ -182,6 +181,12 @@ export class KvService implements HostService<Pending> {
   /** Where clients reach the members: host:port,… */
   get endpoints(): string {
     return this.#hints.endpoints;
+  }
+
+  /** Clients reach this replica there from now on; '': nowhere. Peers and clients are told. */
+  advertise(address: string): void {
+    this.#host.advertise(address);
+    this.#leaders.followAddresses();
   }
 
   /** Calls `listener` when another one leads, and when clients reach members elsewhere. Returns how to stop that. */
@@ -314,6 +319,7 @@ export class KvService implements HostService<Pending> {
       if (code !== null) this.#options.counters.reject(code);
     });
     for (const listener of this.#atTick) listener();
+    this.#leaders.followAddresses();
     this.#forwards.tick();
     this.#greetings.sweep();
     this.#router.sweepViews();

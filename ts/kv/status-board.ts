@@ -48,7 +48,7 @@ export class StatusBoard {
   }
 
   own(): ReplicaStatus {
-    const { host, machine, replica, clientAddress, version } = this.#o;
+    const { host, machine, replica, version } = this.#o;
     const { node, applier } = host.group;
     const { logBytes, storeBytes, diskFull } = host.progress;
     const snapshot = this.#down ? null : host.snapshots.latest;
@@ -56,7 +56,7 @@ export class StatusBoard {
     const problem = remark === '' ? {} : { problem: remark };
     return {
       id: replica,
-      address: clientAddress,
+      address: host.clientAddressOf(replica),
       reachable: true,
       role: this.role,
       peerAddress: host.membership.addressOf(replica),
@@ -150,7 +150,7 @@ export class StatusBoard {
 
   #statusOf(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
     const { host } = this.#o;
-    const silent = unreachable(id, host.peers.get(id)?.clientAddress ?? '', host.membership.addressOf(id));
+    const silent = unreachable(id, host.clientAddressOf(id), host.membership.addressOf(id));
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? read(frame, silent) : silent);
       const asked = this.#ask(

@@ -3,11 +3,11 @@ import { type Clock, systemClock } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { type Caller, identify } from '../kv/access.js';
-import { credentialsOf } from './credentials.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError, encodeLeader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, readFrameHeader } from '../proto/frame.js';
 import { CLOSE, ClientConnection, type ConnectionShared } from './connection.js';
+import { credentialsOf } from './credentials.js';
 import type { FrontConnection } from './front.js';
 import { Held, ITEM_BYTES } from './held.js';
 import type { ServerLimits } from './limits.js';
@@ -120,7 +120,8 @@ export class ConnectionHub implements ConnectionShared {
   // ---- for connections
 
   identify({ authorization = '' }: FrontConnection): Caller | EraftError {
-    if (this.#service === undefined) return new EraftError('ERAFT_UNAVAILABLE', 'this replica is still recovering its data');
+    if (this.#service === undefined)
+      return new EraftError('ERAFT_UNAVAILABLE', 'this replica is still recovering its data');
     return identify(this.#service.access, 'websocket', credentialsOf(authorization));
   }
 

@@ -30,6 +30,9 @@ export type { ServedReplica } from './served.js';
 /** Where WebSocket clients connect. */
 export const SOCKET_PATH = '/v1/ws';
 
+/** Longer than clients take to go to the next leader (`MOVE_MS` in ts/client/cluster-link.ts). */
+const CLIENTS_LEAVE_MS = 300;
+
 export interface ServerOptions {
   /** Default 127.0.0.1: there is no authentication, so being reachable is a decision. */
   readonly host?: string;
@@ -118,6 +121,15 @@ export class Server implements AsyncDisposable {
   /** Resolves when no client is connected any more, as they go to the next leader by themselves; after `ms` at the latest. */
   deserted(ms: number): Promise<void> {
     return this.#hub.deserted(ms);
+  }
+
+  /**
+   * Closes before its replica does. While another replica takes over, clients are served here. They go there one after the other, before
+   * they are sent away: all at once they would keep it from its first writes.
+   */
+  async leave(replica: { handOver(): Promise<boolean> }): Promise<void> {
+    if (await replica.handOver()) await this.deserted(CLIENTS_LEAVE_MS);
+    await this.close();
   }
 
   /** Stops accepting, answers what is in flight (at most `limits.drainMs`), says goodbye, closes. Idempotent. */

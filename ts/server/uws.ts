@@ -76,11 +76,14 @@ export interface Uws {
 /** Without it, Linux lets two processes share a port silently (SO_REUSEPORT), and a port in use is never noticed. */
 export const LISTEN_EXCLUSIVELY = 1;
 
+/** Not spelt out where it is imported: bundlers would look for it in every program that imports eraft. */
+const PACKAGE = 'uWebSockets.js';
+
 /** @throws EraftError ERAFT_CONFIG: the package is not installed, or has no binary for this Node and system */
 export async function loadUws(): Promise<Uws> {
   let module: unknown;
   try {
-    module = await import('uWebSockets.js');
+    module = await import(PACKAGE);
   } catch (cause) {
     const text = cause instanceof Error ? cause.message : String(cause);
     const missing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';

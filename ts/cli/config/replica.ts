@@ -4,7 +4,7 @@ import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type Repli
 import type { FrontChoice } from '../../server/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
-import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
+import { type HostPort, isLoopback, isWildcard, parseHostPort } from '../../transport/address.js';
 import { UsageError } from '../exit.js';
 import type { Peers, Value } from './kinds.js';
 import type { Settings } from './load.js';
@@ -113,8 +113,4 @@ function checkExposure(config: ServeConfig, allowed: boolean): void {
       `give the address that clients use: ${flagOf('advertise')} HOST:PORT`,
     );
   }
-}
-
-function isLoopback(host: string): boolean {
-  return host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host);
 }

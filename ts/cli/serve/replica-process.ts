@@ -18,8 +18,6 @@ import { waitForName } from './own-name.js';
 
 /** Longer than the server drains and the store flushes; then the process ends as it is, which the log survives. */
 const STOP_TIMEOUT_MS = 30_000;
-/** Longer than clients take to go to the next leader (`MOVE_MS` in ts/client/cluster-link.ts). */
-const CLIENTS_LEAVE_MS = 300;
 
 /**
  * Runs a replica until SIGTERM, SIGINT, the end of its terminal or of `input`, or a failure that a restart may mend.
@@ -40,8 +38,7 @@ export async function runReplica(
   // An empty folder is worth a word: it may be the wrong one, or one whose disk is not mounted.
   const isNew = !existsSync(join(dataDir, 'identity'));
   if (!(await waitForName(config.listen.host, logger, stop))) return EXIT.ok;
-  const opened = await open(config, logger);
-  const { server, replica } = opened;
+  const { server, replica } = await open(config, logger);
   context.replica = replica.id;
   const failed = new Promise<EraftError>((done) => replica.events.once('failed', done));
   const found = isNew ? `new data folder ${dataDir}, without any data` : 'data recovered';
@@ -66,7 +63,8 @@ export async function runReplica(
     logger.warn(`not stopped after ${STOP_TIMEOUT_MS} ms: ending the process; no confirmed write is lost`);
     process.exit(EXIT.failure);
   }, STOP_TIMEOUT_MS);
-  await close(opened);
+  await server.leave(replica);
+  await replica.close();
   clearTimeout(late);
   logger.info('stopped');
   return typeof end === 'string' ? EXIT.ok : EXIT.failure;
@@ -128,16 +126,6 @@ function joining(endpoints: string, logger: Logger): (newcomer: Newcomer) => Pro
       });
     }
   };
-}
-
-/**
- * While another replica takes over, clients are served here. They go there one after the other, before they are sent away: all at
- * once they would keep it from its first writes.
- */
-async function close({ server, replica }: Opened): Promise<void> {
-  if (await replica.handOver()) await server.deserted(CLIENTS_LEAVE_MS);
-  await server.close();
-  await replica.close();
 }
 
 /** Resolves with the reason, once. A second signal does not hurry: closing is bounded anyway. */

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict';
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { main, type SharedRow } from '../../bench/shared/main.js';
+import { withFolder } from '../embed/folder.js';
+
+test('the holder of a shared folder is killed under load, and the wait is told', () =>
+  withFolder(async (folder) => {
+    const file = join(folder, 'figures.json');
+    assert.equal(await main(['--only', 'under', '--rounds', '1', '--seconds', '1', '--json', file]), 0);
+    const [row] = JSON.parse(await readFile(file, 'utf8')).rows as SharedRow[];
+    assert.ok((row?.waitsMs[0] ?? 0) > 0 && (row?.putsPerSecond[0] ?? 0) > 0);
+  }));

@@ -1,0 +1,95 @@
+// One policy decides at every door.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { Client } from '../../ts/client.js';
+import type { AccessPolicy, Need } from '../../ts/kv/access.js';
+import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
+import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
+import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
+import { freePort } from '../cluster/ports.js';
+import { FRONTS, http, Messages } from '../server/fronts.js';
+import { storesTest } from './stores.js';
+
+const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
+const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
+const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics', '/ready'];
+
+/** Writes `mine/`, and reads `ours/` too. */
+function may(need: Need): boolean {
+  if (!('keys' in need)) return false;
+  const [first = '', end = ''] = [need.keys.first, need.keys.end].map((key) => Buffer.from(key).toString('latin1'));
+  const within = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
+  return within('mine') || (need.right === 'read' && within('ours'));
+}
+
+storesTest('a policy that refuses closes every door', async (open, dir) => {
+  const asked = new Set<string>();
+  const [port, listen] = [await freePort(), `127.0.0.1:${await freePort()}`];
+  const store = await open({ listen, shared: true }, { access: (door) => void asked.add(door) });
+  const { address } = await store.serve({ listen: `127.0.0.1:${port}` });
+  await assert.rejects(Client.connect(address), UNKNOWN);
+  for (const path of ['/v1/kv/a', '/v1/scan', ...ABOUT_CLUSTER])
+    assert.equal((await http(port, path)).status, 401, path);
+  assert.equal((await http(port, '/health')).status, 200);
+  await assert.rejects(open({ listen, shared: true }), UNKNOWN);
+  for (const at of [address, listen])
+    await assert.rejects(open({ dir: join(dir, 'joiner'), listen: '127.0.0.1:1', join: at }), UNKNOWN);
+  assert.deepEqual([...asked].sort(), ['http', 'peer', 'shared', 'websocket']);
+});
+
+storesTest('a caller reaches its own keys, and nothing else', async (open) => {
+  const port = await freePort();
+  const store = await open({ shared: true }, { access: () => ({ name: 'Ada', may }) });
+  await store.put('ours/a', '1');
+  await using client = await Client.connect((await store.serve({ listen: `127.0.0.1:${port}` })).address);
+  const sharer = await open({ shared: true });
+  await assert.rejects(sharer.metrics(), FORBIDDEN);
+  for (const kv of [client, sharer]) {
+    const first = (items: AsyncIterable<unknown>) => items[Symbol.asyncIterator]().next();
+    const refused = [
+      () => kv.put('ours/a', '2'),
+      () => kv.touch('ours/a', 1),
+      () => kv.lock('ours/a'),
+      () => kv.getMany(['mine/a', 'theirs']),
+      () => kv.deleteRange({ gte: 'mine/' }),
+      () => kv.transact([{ put: 'mine/a', value: '' }], { when: [{ key: 'theirs', exists: true }] }),
+      () => first(kv.scan({ gte: 'ours/' })),
+      () => first(kv.watch({ gte: 'ours/', initial: true })),
+      () => kv.status(),
+      () => kv.cluster.split('m'),
+      () => kv.compact(),
+      () => buffer(kv.backup()),
+    ];
+    for (const call of refused) await assert.rejects(call(), FORBIDDEN, String(call));
+    assert.ok((await kv.transact([{ put: 'mine/a', value: '' }], { when: [{ key: 'ours/a', value: '1' }] })).ok);
+    await first(kv.scan({ prefix: 'ours/' }));
+    await first(kv.watch({ prefix: 'ours/', initial: true }));
+    await using _held = await kv.lock('mine/lock');
+    await assert.rejects(kv.lock('mine/lock', { timeoutMs: 300 }), { retryable: true });
+  }
+  const statusOf = async (method: string, path: string, body = '') => (await http(port, path, { method, body })).status;
+  for (const path of ['/v1/kv/theirs', '/v1/kv?key=theirs', '/v1/scan?gte=ours/', ...ABOUT_CLUSTER])
+    assert.equal(await statusOf('GET', path), 403, path);
+  assert.equal(await statusOf('DELETE', '/v1/kv/ours%2Fa'), 403);
+  assert.equal(await statusOf('POST', '/v1/transact', '{"ops":[{"delete":"mine/a"},{"delete":"ours/a"}]}'), 403);
+  assert.equal(await statusOf('GET', '/v1/scan?key=mine/a'), 400);
+  assert.equal(await statusOf('GET', '/v1/scan?prefix=ours/'), 200);
+  assert.equal(await statusOf('PUT', '/v1/kv/mine%2Fa', 'x'), 200);
+});
+
+for (const server of FRONTS) {
+  storesTest(`credentials reach the policy, and the cluster's own rows are no keys: ${server}`, async (open) => {
+    const port = await freePort();
+    const access: AccessPolicy = (_, given) => (given?.secret === 'a:b' ? { name: given.user, may } : undefined);
+    await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
+    assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
+    const socket = await Messages.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
+    socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+    assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
+    const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
+    writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
+    socket.send(frame);
+    assert.equal(decodeError(frameBody(await socket.next())).message, 'Ada may not administer the cluster');
+  });
+}

@@ -1,0 +1,63 @@
+// An embedded replica is a whole server.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { Client } from '../../ts/client.js';
+import type { ServeOptions } from '../../ts/index.js';
+import { eraft } from '../cli/run.js';
+import { freePort } from '../cluster/ports.js';
+import { storesTest } from './stores.js';
+
+const ANY = { listen: '127.0.0.1:0' };
+
+storesTest('the command line and monitoring reach it until the store is closed', async (open, dir) => {
+  const store = await open();
+  await store.put('k', 'v');
+  const { address } = await store.serve(ANY);
+  const run = (...args: string[]) => eraft([...args, '--endpoints', address]);
+  assert.equal((await run('get', 'k')).stdout, 'v');
+  assert.equal(JSON.parse((await run('status', '--json')).stdout).replicas[0].address, address);
+  assert.equal((await run('backup', join(dir, 'copy'))).code, 0);
+  const { commitIndex } = await store.metrics();
+  assert.match(
+    await (await fetch(`http://${address}/metrics`)).text(),
+    new RegExp(`commit_index\\S* ${commitIndex}\n`),
+  );
+  await store.close();
+  await assert.rejects(fetch(`http://${address}/health`));
+  await assert.rejects(store.serve(ANY), { code: 'ERAFT_CLOSED' });
+  await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
+});
+
+storesTest('what is unsafe or cannot work is refused, and the store serves afterwards', async (open, dir) => {
+  const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);
+  const refused = (options: object, message: RegExp) =>
+    assert.rejects(store.serve(options as ServeOptions), { code: 'ERAFT_CONFIG', message });
+  await refused({ listen: '0.0.0.0:0' }, /allowInsecureListen/);
+  await refused({ listen: '0.0.0.0:0', allowInsecureListen: true }, /advertise/);
+  await refused({ ...ANY, connectionsMax: 1 }, /limits: /);
+  const taken = await other.serve(ANY);
+  await assert.rejects(store.serve({ listen: taken.address }), { code: 'ERAFT_PORT_IN_USE' });
+  await taken.close();
+  assert.equal((await other.status()).replicas[0]?.address, '');
+  await store.serve({ listen: taken.address });
+  await refused(ANY, /already/);
+  const listen = `127.0.0.1:${await freePort()}`;
+  await Promise.all([assert.rejects(other.serve({ listen }), { code: 'ERAFT_CLOSED' }), other.close()]);
+  await assert.rejects(fetch(`http://${listen}/health`));
+});
+
+storesTest('peers and clients learn an address that comes late', async (open, dir) => {
+  const ids = [1, 2, 3];
+  const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`])));
+  const stores = await Promise.all(ids.map((id) => open({ dir: join(dir, `${id}`), id, peers })));
+  await Promise.all(stores.map((store) => store.increment('n')));
+  const follower = stores.find(({ role }) => role === 'follower');
+  assert.ok(follower !== undefined);
+  await using client = await Client.connect((await follower.serve(ANY)).address, { timeoutMs: 30_000 });
+  await client.increment('n');
+  await Promise.all(stores.filter((store) => store !== follower).map((store) => store.serve(ANY)));
+  while (!client.leader?.address) await delay(10);
+  await follower.close();
+  assert.equal((await client.increment('n')).value, 5);
+});

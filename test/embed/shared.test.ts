@@ -1,0 +1,124 @@
+// Stores that share a folder, within one process. Deaths and exits: shared-processes.test.ts.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { readdir, rename, rm, stat } from 'node:fs/promises';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { Client } from '../../ts/client.js';
+import type { EraftError, Store } from '../../ts/index.js';
+import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
+import { freePort } from '../cluster/ports.js';
+import { storesTest } from './stores.js';
+
+const shared = true;
+const failure = (store: Store) => new Promise<EraftError>((resolve) => store.once('failed', resolve));
+
+for (const name of ['short', 'long-'.repeat(40)]) {
+  storesTest(
+    `of many that open at once one holds it, and the next when that closes: ${name.length} letters`,
+    async (open, folder) => {
+      const dir = join(folder, name);
+      const stores = new Set(await Promise.all(Array.from({ length: 6 }, () => open({ dir, shared }))));
+      assert.equal((await stat(join(dir, 'shared'))).mode & 0o777, 0o700);
+      const counts: Promise<{ value: number }>[] = [];
+      while (stores.size > 0) {
+        await Promise.all([...stores].map((store) => store.has('n')));
+        const [holder, second] = [...stores].filter((store) => store.holdsFolder);
+        assert.ok(holder !== undefined && second === undefined);
+        stores.delete(holder);
+        for (const store of stores) counts.push(store.increment('n'));
+        await holder.close();
+      }
+      const values = (await Promise.all(counts)).map(({ value }) => value).sort((a, b) => a - b);
+      assert.deepEqual(
+        values,
+        counts.map((_, i) => i + 1),
+      );
+      assert.deepEqual([await readdir(folder), await readdir(join(dir, 'shared'))], [[name], []]);
+    },
+  );
+}
+
+storesTest('a store that does not hold the folder can do the same', async (open) => {
+  const [holder, other] = [await open({ shared }), await open({ shared })];
+  await other.ready();
+  for (const fact of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(other[fact], holder[fact]);
+  const value = randomBytes(1 << 20);
+  await other.put('large', value);
+  const reads = Array.from({ length: 24 }, () => other.get('large')); // more than may be unread
+  for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
+  assert.equal(other.peek('large'), null);
+  assert.equal((await other.metrics()).commitIndex, (await holder.metrics()).commitIndex);
+  assert.ok((await buffer(other.backup())).length > value.length);
+  assert.equal((await other.compact()).length, 1);
+});
+
+storesTest(
+  'the next holder serves at the same address, and leads all shards without an election timeout',
+  async (open) => {
+    const options = { shared, electionTimeoutMs: 600_000 };
+    const [holder, other] = [await open(options), await open(options)];
+    const listen = `127.0.0.1:${await freePort()}`;
+    await Promise.all([holder.serve({ listen }), other.serve({ listen })]);
+    await using client = await Client.connect(listen, { timeoutMs: 30_000 });
+    await client.cluster.split('m');
+    await client.increment('z');
+    await Promise.all([new Promise<void>((resolve) => other.once('takeover', resolve)), holder.close()]);
+    assert.equal((await client.increment('z')).value, 2);
+  },
+);
+
+storesTest('a replica of a cluster is shared', async (open, dir) => {
+  const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+  const [holder, other] = [await open({ shared, id: 1, peers }), await open({ shared, id: 1, peers })];
+  await assert.rejects(other.ready({ timeoutMs: 1 }), { code: 'ERAFT_UNAVAILABLE' });
+  await assert.rejects(open({ shared, id: 2, peers }), { code: 'ERAFT_DATA_MISMATCH' });
+  await open({ dir: join(dir, '2'), id: 2, peers });
+  await other.increment('n');
+  await holder.close();
+  assert.equal((await other.increment('n')).value, 2);
+});
+
+storesTest('all have to share', async (open) => {
+  const alone = await open();
+  await assert.rejects(open({ shared, timeoutMs: 50 }), { code: 'ERAFT_DATA_LOCKED', message: /shared: true/ });
+  await alone.close();
+  await open({ shared });
+  await assert.rejects(open(), { code: 'ERAFT_DATA_LOCKED' });
+});
+
+storesTest('garbage ends its own connection alone', async (open, dir) => {
+  const [, other] = [await open({ shared }), await open({ shared })];
+  for (const garbage of ['\xff\xff\xff\xff', '\0\0\0\0', '\x02\0\0\0\0{', '\x01\0\0\0\x02']) {
+    const socket = connect(join(dir, 'shared/socket')).resume();
+    socket.write(garbage, 'latin1');
+    await once(socket, 'close');
+  }
+  await other.put('k', 'v');
+});
+
+storesTest('a replica that fails does so for all', async (open, dir) => {
+  const [holder, other] = [await open({ shared }), await open({ shared })];
+  await using _keepsAlive = await holder.serve({ listen: `127.0.0.1:${await freePort()}` });
+  await Promise.all([failure(holder), failure(other), rm(join(dir, 'LOCK'))]);
+  await assert.rejects(other.put('k', 'v'), { code: 'ERAFT_FAILED', outcome: 'not-applied' });
+  await assert.rejects(open({ shared }), { code: 'ERAFT_FAILED' });
+});
+
+for (const code of ['ERAFT_DATA_MISSING', 'ERAFT_WRONG_CLUSTER']) {
+  storesTest(`nobody goes on with another store in the same place: ${code}`, async (open, folder) => {
+    const dir = join(folder, 'data');
+    let meanwhile = Promise.resolve();
+    const environment = { openStorage: (options: StorageOptions) => meanwhile.then(() => openStorage(options)) };
+    const [holder, other] = [await open({ dir, shared }), await open({ dir, shared }, { environment })];
+    await other.ready();
+    meanwhile = holder.close().then(async () => {
+      await rename(dir, `${dir}-old`);
+      if (code === 'ERAFT_WRONG_CLUSTER') await open({ dir, shared });
+    });
+    await meanwhile;
+    await assert.rejects(other.put('k', 'v'), { code });
+  });
+}

@@ -1,0 +1,25 @@
+import { test } from 'node:test';
+import type { StoreEnvironment } from '../../ts/embed/store.js';
+import { Store, type StoreOptions } from '../../ts/index.js';
+import { TEST_MS, withFolder } from './folder.js';
+
+export type Open = (options?: Partial<StoreOptions>, environment?: StoreEnvironment) => Promise<Store>;
+
+/** A test with a folder. Whatever it opens is closed after it. */
+export function storesTest(name: string, body: (open: Open, dir: string) => Promise<void>): void {
+  test(name, { timeout: TEST_MS }, () =>
+    withFolder(async (dir) => {
+      const stores: Store[] = [];
+      const open: Open = async (options, environment) => {
+        const store = await Store.open({ dir, timeoutMs: 30_000, ...options }, environment);
+        stores.push(store);
+        return store;
+      };
+      try {
+        await body(open, dir);
+      } finally {
+        await Promise.all(stores.map((store) => store.close()));
+      }
+    }),
+  );
+}

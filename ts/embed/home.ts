@@ -1,0 +1,40 @@
+// Where the replica of a store runs: in this process, or in whichever process holds a shared folder (shared/folder.ts).
+import { EventEmitter } from 'node:events';
+import { LocalLink } from '../client/local-link.js';
+import type { MetricsSnapshot } from '../kv/metrics.js';
+import type { ReplicaEvents, ReplicaNode } from '../kv/replica.js';
+import type { KvService } from '../kv/service.js';
+
+export interface HomeEvents extends ReplicaEvents {
+  takeover: [node: ReplicaNode];
+}
+
+/** What a store says of its replica without asking. */
+export type Facts = Pick<KvService, 'replica' | 'clusterId' | 'leader' | 'role'>;
+
+export interface Home {
+  readonly link: LocalLink;
+  readonly events: EventEmitter<HomeEvents>;
+  readonly facts: Facts;
+  /** undefined: it runs elsewhere. */
+  readonly node: ReplicaNode | undefined;
+  ready(timeoutMs: number | undefined): Promise<void>;
+  metrics(): Promise<MetricsSnapshot>;
+  close(): Promise<void>;
+}
+
+export function ownHome(node: ReplicaNode): Home {
+  const events = new EventEmitter<HomeEvents>();
+  node.events.on('leader', (leader) => events.emit('leader', leader));
+  node.events.on('state', (role, term) => events.emit('state', role, term));
+  node.events.on('failed', (error) => events.emit('failed', error));
+  return {
+    link: new LocalLink(node.service),
+    events,
+    facts: node.service,
+    node,
+    ready: (timeoutMs) => node.ready(timeoutMs),
+    metrics: async () => node.metrics(),
+    close: () => node.close(),
+  };
+}

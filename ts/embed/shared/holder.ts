@@ -1,0 +1,153 @@
+// The process that holds a shared folder: it serves the others, and tells them how the replica is.
+import type { Socket } from 'node:net';
+import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
+import type { Room } from '../../base/room.js';
+import { type Caller, identify, OBSERVE } from '../../kv/access.js';
+import { needsOfFrame } from '../../kv/frame-needs.js';
+import type { ReplicaNode } from '../../kv/replica.js';
+import type { Requester } from '../../kv/requester.js';
+import { encodeError } from '../../proto/control-frames.js';
+import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
+import { type News, type Note, Pipe, type Refusal } from './pipe.js';
+import { listenIn } from './socket-file.js';
+
+/** Answers that a process has not read: over the first its requests wait, over the second it has to connect again. */
+const PAUSE_BYTES = 4 * MiB;
+const UNREAD_BYTES_MAX = 64 * MiB;
+const VISITORS_MAX = 4_096;
+
+export class Holder {
+  readonly node: ReplicaNode;
+  readonly #onNote: (note: Note) => void;
+  readonly #visitors = new Set<Visitor>();
+  #note: Note;
+  #term: number;
+  #stopListening: (() => Promise<void>) | undefined;
+
+  /** @param onNote - hears what the other processes hear */
+  constructor(node: ReplicaNode, onNote: (note: Note) => void) {
+    this.node = node;
+    this.#onNote = onNote;
+    this.#term = node.service.status().term ?? 0;
+    this.#note = this.#news();
+    const look = (): void => this.#tell(this.#news());
+    node.events.on('state', (_role, term) => {
+      this.#term = term;
+      look();
+    });
+    node.events.on('failed', (error) => {
+      look();
+      this.#tell({ what: 'end', error: refusalOf(error) });
+    });
+    node.service.onLeaders(look);
+    node.service.whenFormed(look);
+  }
+
+  /** @throws EraftError (rejects) ERAFT_IO */
+  async listen(dir: string): Promise<void> {
+    this.#stopListening = await listenIn(dir, (socket) => this.#welcome(socket));
+    this.#onNote(this.#note);
+  }
+
+  /** The others hear nothing of the replica's end. They lose their connections when the folder is free, and ask the next holder. */
+  async close(): Promise<void> {
+    await this.node.handOver();
+    await this.#stopListening?.();
+    for (const visitor of this.#visitors) visitor.alive = false;
+    try {
+      await this.node.close({ handOver: false });
+    } finally {
+      for (const visitor of this.#visitors) visitor.pipe.close();
+    }
+  }
+
+  #welcome(socket: Socket): void {
+    const visitor = new Visitor(socket, this.node, () => this.#visitors.delete(visitor));
+    if (this.#visitors.add(visitor).size > VISITORS_MAX) visitor.pipe.close();
+    else visitor.tell(this.#note);
+  }
+
+  #news(): Note {
+    const { replica, clusterId, leader, role, isLed } = this.node.service;
+    const news: News = { replica, clusterId, leader, role, term: this.#term, isReady: isLed && clusterId !== '' };
+    return { what: 'news', news, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
+  }
+
+  #tell(note: Note): void {
+    if (this.#note.what === 'end' || isDeepStrictEqual(note, this.#note)) return;
+    this.#note = note;
+    for (const visitor of this.#visitors) visitor.tell(note);
+    if (this.#stopListening !== undefined) this.#onNote(note);
+  }
+}
+
+/** Another process, as the holder sees it. */
+class Visitor implements Requester {
+  alive = true;
+  readonly pipe: Pipe;
+  readonly #socket: Socket;
+  readonly #node: ReplicaNode;
+  readonly #caller: Caller | undefined;
+
+  constructor(socket: Socket, node: ReplicaNode, onGone: () => void) {
+    this.#socket = socket;
+    this.#node = node;
+    this.pipe = new Pipe(socket, {
+      frame: (frame) => this.#take(frame),
+      note: (note) => this.#answer(note),
+      closed: () => {
+        this.alive = false;
+        onGone();
+      },
+    });
+    socket.on('drain', () => {
+      socket.resume();
+      if (this.alive) node.service.resume();
+    });
+    const caller = identify(node.service.access, 'shared');
+    if (EraftError.is(caller)) {
+      this.tell({ what: 'end', error: refusalOf(caller) });
+      socket.end();
+    } else this.#caller = caller;
+  }
+
+  get room(): Room {
+    return this.#socket.writableLength < PAUSE_BYTES ? 'any' : 'none';
+  }
+
+  reply(frame: Uint8Array): void {
+    if (this.alive) this.pipe.send(frame);
+    this.#holdBack();
+  }
+
+  tell(note: Note): void {
+    if (this.alive) this.pipe.tell(note);
+    this.#holdBack();
+  }
+
+  #holdBack(): void {
+    if (this.#socket.writableLength > UNREAD_BYTES_MAX) this.pipe.close();
+    else if (this.room === 'none') this.#socket.pause();
+  }
+
+  #take(frame: Uint8Array): void {
+    if (!this.alive || this.#caller === undefined) return;
+    const { group, request } = readFrameHeader(frame);
+    const refusal = this.#caller.refusal(needsOfFrame, frame);
+    if (refusal === undefined) this.#node.service.handle(frame, this);
+    else this.reply(encodeError(refusal, group, request));
+  }
+
+  #answer(note: Note): void {
+    if (note.what !== 'measure' || this.#caller === undefined) return;
+    const refusal = this.#caller.refusal(() => [OBSERVE], note);
+    if (refusal === undefined) this.tell({ what: 'metrics', metrics: this.#node.metrics() });
+    else this.tell({ what: 'refused', error: refusalOf(refusal) });
+  }
+}
+
+function refusalOf({ code, message }: EraftError): Refusal {
+  return { code, message };
+}
