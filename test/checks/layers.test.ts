@@ -11,6 +11,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   storage: ['base', 'proto'],
   transport: ['base', 'proto', 'raft'],
   client: ['base', 'proto'],
+  adapters: ['base', 'client'],
   cluster: ['base', 'proto'],
   host: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster'],
   kv: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host'],
@@ -162,7 +163,8 @@ test('the client never reaches the addon', () => {
       if (target !== undefined) visit(target);
     }
   };
-  for (const file of files.filter((name) => name === 'ts/client.ts' || roomOf(name) === 'client')) visit(file);
+  for (const file of files.filter((name) => name === 'ts/client.ts' || ['client', 'adapters'].includes(roomOf(name))))
+    visit(file);
   assert.ok(!reached.has(LOADER));
 });
 

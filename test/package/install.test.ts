@@ -1,7 +1,8 @@
 // The packed files, installed into empty projects and used from there in every way that Node knows.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -96,6 +97,25 @@ describe('the packages of a release', () => {
       assert.equal(await node(folder, file), PRINTED);
     });
   }
+
+  test('bring adapters, whose libraries the user installs', async () => {
+    assert.ok(!existsSync(join(folder, 'node_modules/abstract-level')));
+    await symlink(join(ROOT, 'node_modules/abstract-level'), join(folder, 'node_modules/abstract-level'));
+    const program = `
+      const store = await require('eraft').Store.open({ dir: process.argv[2] });
+      await new (require('eraft/level').EraftLevel)(store).put('a', '');
+      await new (require('eraft/keyv').KeyvEraft)(store).set('b', '');
+      await require('eraft/unstorage').default({ store }).setItem('c', '');
+      for await (const { key } of store.as('utf8', 'utf8').scan()) console.log(key);`;
+    await writeFile(join(folder, 'adapters.cjs'), `(async () => {${program}})();`);
+    assert.equal(await node(folder, 'adapters.cjs'), 'keyv::b\nlevel:a\nunstorage:c\n');
+  });
+
+  test('serve from a store', async () => {
+    const serve = `console.log((await fetch('http://' + (await store.serve({ listen: '127.0.0.1:0' })).address + '/metrics')).status);`;
+    await writeFile(join(folder, 'serve.mjs'), ESM.replace('await store.put', `${serve} await store.put`));
+    assert.equal(await node(folder, 'serve.mjs'), `200\n${PRINTED}`);
+  });
 
   test('bring the command line', async () => {
     const { stdout } = await run(join(folder, 'node_modules/.bin/eraft'), ['--version']);

@@ -1,0 +1,94 @@
+// What the published suites do not ask: shards, large calls, expiry in the store, other processes, who closes what.
+import assert from 'node:assert/strict';
+import { EventEmitter, on } from 'node:events';
+import Keyv from 'keyv';
+import { createStorage } from 'unstorage';
+import { KeyvEraft } from '../../ts/adapters/keyv.js';
+import { EraftLevel } from '../../ts/adapters/level.js';
+import eraftDriver from '../../ts/adapters/unstorage.js';
+import { Client } from '../../ts/client.js';
+import { storesTest } from '../embed/stores.js';
+
+storesTest('level: many keys in two shards, over a Client', async (open) => {
+  const store = await open();
+  await store.put('other', '');
+  const { address } = await store.serve({ listen: '127.0.0.1:0' });
+  const db = new EraftLevel(() => Client.connect(address, { timeoutMs: 30_000 }));
+  const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`).sort();
+  await db.batch(keys.map((key) => ({ type: 'put', key, value: key })));
+  const iterator = db.keys();
+  const begun = await iterator.nextv(10);
+  await store.cluster.split('level:5');
+  assert.deepEqual([...begun, ...(await iterator.all())], keys);
+  assert.deepEqual(await db.values({ reverse: true }).all(), keys.toReversed());
+  await assert.rejects(db.batch().del('1').del('9').write(), { code: 'ERAFT_CROSS_SHARD' });
+  assert.deepEqual(await db.getMany(['1', 'none', '9']), ['1', undefined, '9']);
+  await db.clear({ reverse: true, limit: keys.length - 2 });
+  assert.deepEqual(await db.keys().all(), keys.slice(0, 2));
+  await db.put('large', 'x'.repeat(1 << 20));
+  assert.equal((await db.getMany(Array(6).fill('large'))).join('').length, 6 << 20);
+  await db.clear();
+  await db.close();
+  assert.ok(await store.has('other'));
+});
+
+storesTest('an adapter closes what it has opened, and tries again after a failure', async (open) => {
+  const store = await open();
+  await new KeyvEraft(store).disconnect();
+  await store.put('k', 'v');
+  const db = new EraftLevel(() => open(), { prefix: '' });
+  await assert.rejects(db.open(), { code: 'LEVEL_DATABASE_NOT_OPEN' });
+  await store.close();
+  await db.open();
+  assert.deepEqual(await db.iterator().all(), [['k', 'v']]);
+  await db.clear();
+  await db.close();
+  assert.equal(await (await open()).has('k'), false);
+});
+
+storesTest('keyv: the store deletes what expires, and namespaces stay apart', async (open) => {
+  const store = await open();
+  const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
+  const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
+  const changes = store.watch();
+  await outer.set('brief', 1, 20.5);
+  for await (const { type } of changes) if (type === 'delete') break;
+  await inner.setMany([{ key: 'k', value: 1 }]);
+  await outer.set('k', 2);
+  await outer.clear();
+  assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
+});
+
+storesTest('unstorage: items, expiry, and the changes of others, in two shards', async (open) => {
+  const store = await open();
+  await store.put('other', '');
+  await store.cluster.split('unstorage:a:m');
+  const { address } = await store.serve({ listen: '127.0.0.1:0' });
+  const here = createStorage({ driver: eraftDriver({ store }) });
+  const there = createStorage().mount('far', eraftDriver({ store: () => Client.connect(address), ttl: 0.02 }));
+  await here.setItems<object | string>([
+    { key: 'a/b', value: { n: 1 } },
+    { key: 'a/z', value: 'ü' },
+  ]);
+  await here.setItemRaw('ab', Uint8Array.of(0, 255));
+  assert.deepEqual(
+    [await there.getItem('far:a:b'), await here.getItem('a:z'), await here.getItem('no')],
+    [{ n: 1 }, 'ü', null],
+  );
+  assert.deepEqual(await here.getItemRaw('ab'), Buffer.of(0, 255));
+  assert.deepEqual(await there.getKeys('far:a'), ['far:a:b', 'far:a:z']);
+  await here.removeItem('ab');
+  assert.deepEqual([await here.hasItem('ab'), await here.hasItem('a:z')], [false, true]);
+  await here.clear();
+  assert.deepEqual([await here.getKeys(), await store.has('other')], [[], true]);
+
+  const events = new EventEmitter();
+  const heard = on(events, 'change');
+  await there.watch((event, key) => events.emit('change', event, key));
+  for (const set of [() => here.setItem('k', 1, { ttl: 0.02 }), () => there.setItem('far:k', 1)]) {
+    await set();
+    for (const event of ['update', 'remove']) assert.deepEqual((await heard.next()).value, [event, 'far:k']);
+  }
+  await Promise.all([here.dispose(), there.dispose()]);
+  await store.put('still', 'open');
+});

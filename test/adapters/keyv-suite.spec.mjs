@@ -1,0 +1,11 @@
+// The suite that Keyv publishes. It speaks vitest, so suites.test.ts runs it as a process of its own.
+// It depends on sqlite3 and never loads it: `overrides` in package.json puts a small package there, so that nothing is compiled.
+import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite';
+import { Client } from 'eraft/client';
+import { KeyvEraft } from 'eraft/keyv';
+import Keyv from 'keyv';
+import * as vitest from 'vitest';
+
+const client = await Client.connect(process.env.SUITE_ENDPOINT, { timeoutMs: 30_000 });
+vitest.afterAll(() => client.close());
+for (const suite of [keyvTestSuite, keyvIteratorTests]) suite(vitest, Keyv, () => new KeyvEraft(client));

@@ -1,0 +1,92 @@
+import { AbstractIterator } from 'abstract-level';
+import { compareBytes } from '../base/bytes.js';
+import type { KeyValue, ScanOptions } from '../client/key-value.js';
+import { rangeOf } from '../client/range.js';
+
+/** As abstract-level hands it down. */
+export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
+  reverse: boolean;
+  /** -1: none. */
+  limit: number;
+}
+
+export interface IteratorOptions extends LevelRange {
+  keys: boolean;
+  values: boolean;
+}
+
+type Pair = [key: Uint8Array | undefined, value: Uint8Array | undefined];
+
+/** Who seeks often wants few entries each time, who reads on wants many. */
+const PAGE_ENTRIES = { first: 16, max: 4_096 };
+
+/** In Level `gte` overrides `gt`, and `lte` overrides `lt`. */
+export function scanRange(prefix: Uint8Array, range: LevelRange): ScanOptions {
+  const scan: ScanOptions = { prefix, reverse: range.reverse };
+  for (const name of [range.gte ? 'gte' : 'gt', range.lte ? 'lte' : 'lt'] as const) {
+    const bound = range[name];
+    if (bound !== undefined) scan[name] = Buffer.concat([prefix, bound]);
+  }
+  return scan;
+}
+
+/** Holds nothing in the store: each page is a scan of its own, so it outlasts elections and splits. */
+export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Array> {
+  readonly #kv: Promise<KeyValue>;
+  readonly #prefix: Uint8Array;
+  readonly #options: IteratorOptions;
+  readonly #range: ScanOptions;
+  /** What is not fetched yet; undefined: nothing. */
+  #rest: ScanOptions | undefined;
+  #page: Pair[] = [];
+  #at = 0;
+  #pageEntries = PAGE_ENTRIES.first;
+
+  constructor(db: object, options: IteratorOptions, kv: Promise<KeyValue>, prefix: Uint8Array) {
+    super(db, options);
+    this.#kv = kv;
+    this.#prefix = prefix;
+    this.#options = options;
+    this.#range = { ...scanRange(prefix, options), keysOnly: !options.values };
+    this.#rest = this.#range;
+  }
+
+  protected async _next(): Promise<Pair | undefined> {
+    if (this.#at >= this.#page.length) await this.#fetch(1);
+    return this.#page[this.#at++];
+  }
+
+  protected async _nextv(size: number): Promise<Pair[]> {
+    if (this.#at >= this.#page.length) await this.#fetch(size);
+    const pairs = this.#page.slice(this.#at, this.#at + size);
+    this.#at += pairs.length;
+    return pairs;
+  }
+
+  /** A target outside of its range ends it. */
+  protected _seek(target: Uint8Array): void {
+    const key = Buffer.concat([this.#prefix, target]);
+    const { first, end } = rangeOf(this.#range);
+    const isWithin = compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
+    this.#rest = isWithin ? { ...this.#range, [this.#options.reverse ? 'lte' : 'gte']: key } : undefined;
+    this.#page = [];
+    this.#pageEntries = PAGE_ENTRIES.first;
+  }
+
+  async #fetch(wanted: number): Promise<void> {
+    if (this.#rest === undefined) return;
+    const { keys, values, reverse } = this.#options;
+    const limit = Math.min(Math.max(wanted, this.#pageEntries), PAGE_ENTRIES.max, this.limit - this.count);
+    this.#pageEntries = 4 * limit;
+    for await (const page of (await this.#kv).scan({ ...this.#rest, limit }).pages()) {
+      this.#rest = { ...this.#range, [reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
+      this.#page = page.map(({ key, value }) => [
+        keys ? key.subarray(this.#prefix.length) : undefined,
+        values ? value : undefined,
+      ]);
+      this.#at = 0;
+      return;
+    }
+    this.#rest = undefined;
+  }
+}

@@ -1,0 +1,106 @@
+// eraft/level: a store as an abstract-level database.
+import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
+import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import { type IteratorOptions, LevelIterator, type LevelRange, scanRange } from './level-iterator.js';
+import { deleteAll, each } from './many.js';
+import { Connection, type Source } from './source.js';
+
+export type { Source } from './source.js';
+
+export interface EraftLevelOptions<K, V> extends AbstractDatabaseOptions<K, V> {
+  /** Stands before each of its keys in the store. Default 'level:'. With '' it has the whole store, and no empty key. */
+  prefix?: Bytes | undefined;
+}
+
+type BatchOperation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array };
+
+const MANIFEST = {
+  encodings: { view: true },
+  permanence: true,
+  seek: true,
+  has: true,
+  implicitSnapshots: false,
+  explicitSnapshots: false,
+  createIfMissing: false,
+  errorIfExists: false,
+};
+
+/** Why keys cannot be read at one moment. */
+const TOO_WIDE = ['ERAFT_CROSS_SHARD', 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
+
+/** Reads are linearizable, writes durable, and a batch is one transaction. Iterators have no snapshots. See docs/adapters.md. */
+export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
+  readonly #connection: Connection<'bytes', 'bytes'>;
+  readonly #prefix: Uint8Array;
+
+  constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
+    demandBytes(prefix, 'prefix');
+    const connection = new Connection(source, 'bytes', 'bytes');
+    super(MANIFEST, options);
+    this.#connection = connection;
+    this.#prefix = copyBytes(prefix);
+  }
+
+  protected async _open(): Promise<void> {
+    await this.#connection.open();
+  }
+
+  protected _close(): Promise<void> {
+    return this.#connection.close();
+  }
+
+  protected async _get(key: Uint8Array): Promise<Uint8Array | undefined> {
+    return (await this.#connection.open()).get(this.#stored(key));
+  }
+
+  protected async _getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+    const stored = keys.map((key) => this.#stored(key));
+    const kv = await this.#connection.open();
+    try {
+      return (await kv.getMany(stored)).map((entry) => entry?.value);
+    } catch (error) {
+      if (!EraftError.is(error) || !TOO_WIDE.includes(error.code)) throw error;
+      return each(stored, (key) => kv.get(key));
+    }
+  }
+
+  protected async _has(key: Uint8Array): Promise<boolean> {
+    return (await this.#connection.open()).has(this.#stored(key));
+  }
+
+  protected _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
+    return each(keys, (key) => this._has(key));
+  }
+
+  protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
+    await (await this.#connection.open()).put(this.#stored(key), value);
+  }
+
+  protected async _del(key: Uint8Array): Promise<void> {
+    await (await this.#connection.open()).delete(this.#stored(key));
+  }
+
+  protected async _batch(operations: BatchOperation[]): Promise<void> {
+    const ours = operations.map((op) =>
+      op.type === 'put' ? { put: this.#stored(op.key), value: op.value } : { delete: this.#stored(op.key) },
+    );
+    await (await this.#connection.open()).transact(ours);
+  }
+
+  protected async _clear(range: LevelRange): Promise<void> {
+    await deleteAll(
+      await this.#connection.open(),
+      scanRange(this.#prefix, range),
+      range.limit < 0 ? undefined : range.limit,
+    );
+  }
+
+  protected _iterator(options: IteratorOptions): object {
+    return new LevelIterator(this, options, this.#connection.open(), this.#prefix);
+  }
+
+  #stored(key: Uint8Array): Uint8Array {
+    return Buffer.concat([this.#prefix, key]);
+  }
+}

@@ -1,0 +1,99 @@
+// eraft/unstorage: a driver of unstorage.
+import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
+import { isHistoryLost, mayPass } from '../client/history.js';
+import type { Bytes, KeyValue } from '../client/key-value.js';
+import { deleteAll, putFor } from './many.js';
+import { Connection, type Source } from './source.js';
+
+export type { Source } from './source.js';
+
+export interface EraftDriverOptions {
+  readonly store: Source;
+  /** Stands before each of its keys in the store. Default 'unstorage:'. */
+  readonly prefix?: string | undefined;
+  /** Seconds to live for items that are set without `ttl`. Default: for ever. */
+  readonly ttl?: number | undefined;
+  /** A watch has missed changes and goes on (ERAFT_HISTORY_LOST), or has ended. Default: a warning of the process. */
+  readonly onWatchError?: ((error: Error) => void) | undefined;
+}
+
+/** `createStorage({ driver: eraftDriver({ store }) })`. Items expire in the store, and `watch` tells of everybody's changes. */
+export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDriverOptions> {
+  const { store, prefix = 'unstorage:', ttl = 0, onWatchError = (error) => process.emitWarning(error) } = options;
+  const connection = new Connection(store, 'utf8', 'bytes');
+  const watches = new Set<Unwatch>();
+  const get = async (key: string): Promise<Buffer | null> => {
+    const value = await (await connection.open()).get(prefix + key);
+    return value === undefined ? null : Buffer.from(value.buffer, value.byteOffset, value.length);
+  };
+  const set = async (key: string, value: Bytes | ArrayBuffer, o?: TransactionOptions): Promise<void> => {
+    const bytes = value instanceof ArrayBuffer ? new Uint8Array(value) : value;
+    await putFor(await connection.open(), prefix + key, bytes, 1_000 * (o?.ttl ?? ttl));
+  };
+  return {
+    name: 'eraft',
+    options,
+    flags: { ttl: true },
+    hasItem: async (key) => (await connection.open()).has(prefix + key),
+    getItem: async (key) => (await get(key))?.toString() ?? null,
+    getItemRaw: get,
+    setItem: set,
+    setItemRaw: set,
+    async removeItem(key) {
+      await (await connection.open()).delete(prefix + key);
+    },
+    async getKeys(base = '') {
+      const keys: string[] = [];
+      for await (const { key } of (await connection.open()).scan({ prefix: prefix + base, keysOnly: true }))
+        keys.push(key.slice(prefix.length));
+      return keys;
+    },
+    clear: async (base = '') => deleteAll(await connection.open(), { prefix: prefix + base }),
+    async watch(callback) {
+      const end = new AbortController();
+      const unwatch = (): void => {
+        watches.delete(unwatch);
+        end.abort();
+      };
+      watches.add(unwatch);
+      await follow(await connection.open(), { prefix, signal: end.signal }, callback, onWatchError);
+      return unwatch;
+    },
+    async dispose() {
+      for (const unwatch of watches) await unwatch();
+      await connection.close();
+    },
+  };
+}
+
+/** Resolves when the watch has begun. */
+function follow(
+  kv: KeyValue<string, unknown>,
+  range: { prefix: string; signal: AbortSignal },
+  callback: WatchCallback,
+  onError: (error: Error) => void,
+): Promise<void> {
+  return new Promise((begun, failed) => {
+    let hasBegun = false;
+    const run = async (): Promise<void> => {
+      for await (const { changes } of kv.watch(range).batches()) {
+        hasBegun = true;
+        begun();
+        for (const change of changes) {
+          if (!('key' in change)) continue;
+          // What a listener throws is an uncaught exception, and does not end the watch.
+          queueMicrotask(() =>
+            callback(change.type === 'put' ? 'update' : 'remove', change.key.slice(range.prefix.length)),
+          );
+        }
+      }
+    };
+    const again = (error: Error): void => {
+      if (!hasBegun) failed(error);
+      if (!hasBegun || range.signal.aborted) return;
+      if (!mayPass(error)) onError(error);
+      if (isHistoryLost(error) || mayPass(error)) run().catch(again);
+    };
+    run().then(begun, again);
+  });
+}
