@@ -49,6 +49,7 @@ function flags({ rocksdb, lz4, zstd }) {
         ];
   const defines = [
     'NDEBUG=1',
+    'NPERF_CONTEXT', // counters that nobody reads, at the cost of a thread-local look-up in each comparison of keys
     'LZ4=1',
     'ZSTD=1',
     'HAVE_ALIGNED_NEW',

@@ -233,17 +233,24 @@ export class Membership {
     const others = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
     const level = risen(this.#conf, this.build.levels, others);
     let news = level !== this.#conf.level || this.#owesMembers;
-    const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
-      const lived = this.#lived.get(id);
-      const isOwn = id === this.id;
-      const address = lived?.peerAddress || (isOwn ? this.#addresses.get(id) : '') || this.addressOf(id);
-      if (address !== member.address) news = true;
-      if (!this.isFounding) return [id, { ...member, address }];
-      const uid = isOwn ? this.uid : (lived?.uid ?? null);
-      if (uid !== null && !this.#confirmed.has(id)) news = true;
-      return [id, { ...member, uid, address }];
-    });
-    return news ? { ...this.#conf, members: new Map(members), level } : null;
+    for (const [id, { address }] of this.#conf.members) {
+      news ||=
+        this.#addressNow(id) !== address || (this.isFounding && !this.#confirmed.has(id) && this.#uidNow(id) !== null);
+    }
+    if (!news) return null; // as in nearly every turn
+    const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
+      id,
+      { ...member, uid: this.isFounding ? this.#uidNow(id) : member.uid, address: this.#addressNow(id) },
+    ]);
+    return { ...this.#conf, members: new Map(members), level };
+  }
+
+  #addressNow(id: ReplicaId): string {
+    return this.#lived.get(id)?.peerAddress || (id === this.id ? this.#addresses.get(id) : '') || this.addressOf(id);
+  }
+
+  #uidNow(id: ReplicaId): Member['uid'] {
+    return id === this.id ? this.uid : (this.#lived.get(id)?.uid ?? null);
   }
 
   /**

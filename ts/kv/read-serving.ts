@@ -24,8 +24,8 @@ const LATER_MAX = 32;
 const SCANS_MAX = LATER_MAX / 2;
 
 /** May a replica answer from what it has? Not when its folder was emptied: what it lacks would seem never to have been. */
-export function stateRefusal({ membership, problem }: KvContext['host']): EraftError | null {
-  return membership.standing === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', problem) : null;
+export function stateRefusal(host: KvContext['host']): EraftError | null {
+  return host.membership.standing === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', host.problem) : null;
 }
 
 /** A scan that may be made. */

@@ -149,8 +149,12 @@ const VECTOR_AT = 32;
  * ```
  */
 export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnBytes {
-  const frame = new Uint8Array(PEER_PREFIX_BYTES + VECTOR_AT + messages.length * RAFT_MESSAGE_BYTES);
-  const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
+  // From Node's pool: memory of its own would cost more than all that is written into it.
+  const { buffer, byteOffset, length } = Buffer.allocUnsafe(
+    PEER_PREFIX_BYTES + VECTOR_AT + messages.length * RAFT_MESSAGE_BYTES,
+  );
+  const frame = new Uint8Array(buffer, byteOffset, length).fill(0);
+  const view = new DataView(buffer, byteOffset + PEER_PREFIX_BYTES, length - PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);
   view.setUint16(10, 6, true);
   view.setUint16(12, 8, true);

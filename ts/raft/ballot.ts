@@ -82,12 +82,12 @@ export class Ballot {
   take(appends: boolean, applicable: number): HardState | null {
     const commit = Math.max(this.#handed.commit, applicable);
     if (!this.changed && !(appends && commit > this.#handed.commit)) return null;
-    this.#handed = Object.freeze({ term: this.#term, vote: this.#vote, commit });
+    this.#handed = { term: this.#term, vote: this.#vote, commit };
     return this.#handed;
   }
 
   /** What is on disk once this term and vote are, and all of `log`. */
   persist({ epoch, last, lastTerm }: RaftLog): Persist {
-    return Object.freeze({ epoch, term: this.#term, vote: this.#vote, lastIndex: last, lastTerm });
+    return { epoch, term: this.#term, vote: this.#vote, lastIndex: last, lastTerm };
   }
 }

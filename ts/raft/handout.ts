@@ -55,7 +55,7 @@ export class Handout {
     const hardState = ballot.take(append.length > 0, log.applicable);
     const messages = outbox.take(ballot.durable);
     this.#apply = this.#applicable;
-    return Object.freeze({
+    return {
       hardState,
       append,
       blank: this.#takeBlank(),
@@ -67,7 +67,7 @@ export class Handout {
       readsLost: reads.takeLost(),
       needSnapshot: leadership?.takeLacking() ?? NOBODY,
       install: followership.takeInstall(ballot.durable),
-    });
+    };
   }
 
   /** Up to where entries may be applied. */

@@ -188,7 +188,7 @@ export class RaftLog {
       entries.push(conf === undefined ? entry : { ...entry, conf });
     }
     this.#handed = this.#last;
-    return Object.freeze(entries);
+    return entries;
   }
 
   // SAFETY: asynchronous writes and overwritten suffixes (ABA; rule 3).

@@ -28,7 +28,7 @@ export interface SnapshotPoint {
   readonly term: number;
 }
 
-/** What must happen outside, now. Handed out once and frozen: the host may hold it across turns. */
+/** What must happen outside, now. Handed out once and never changed: the host may hold it across turns. */
 export interface Ready {
   /** To be written before `append`. null: no need to write; term and vote are as in an earlier Ready. */
   readonly hardState: HardState | null;

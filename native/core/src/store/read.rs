@@ -120,10 +120,15 @@ fn from_memory(
     let mut answer = Answer::new(view, request, out);
     let mut recent = recent.look();
     let mut stored_key = data_prefix(view.place().data.number()).to_vec();
-    for key in request.keys() {
-        stored_key.truncate(PREFIX_BYTES);
-        stored_key.extend_from_slice(key);
-        let hash = hash(&stored_key);
+    let hashes: Vec<u64> = request
+        .keys()
+        .map(|key| hash(behind_prefix(&mut stored_key, key)))
+        .collect();
+    for (at, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
+        if let (Some(recent), 0) = (&recent, at % BATCH_KEYS) {
+            recent.warm(&hashes[at..hashes.len().min(at + BATCH_KEYS)]);
+        }
+        behind_prefix(&mut stored_key, key);
         let known = recent
             .as_ref()
             .and_then(|recent| recent.find(&stored_key, hash, number));
@@ -149,6 +154,12 @@ fn from_memory(
     }
     answer.writer.finish();
     Ok(true)
+}
+
+fn behind_prefix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
+    stored_key.truncate(PREFIX_BYTES);
+    stored_key.extend_from_slice(key);
+    stored_key
 }
 
 /// Takes `bytes` from the room. What does not fit takes half of it: smaller values may still come, but not for long.

@@ -10,6 +10,7 @@
 //! Checked: `store_concurrent.rs`, where readers take values from each other during writes; the tests below.
 
 use std::hash::BuildHasher;
+use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -23,6 +24,9 @@ const WAYS: usize = 4;
 const BYTES_PER_SLOT: usize = 128;
 /// A larger value, in parts of the memory, would drive out too many others.
 const LARGEST_SHARE: usize = 64;
+/// Of the processor's cache; behind the first lines of an entry it reads ahead by itself.
+const LINE_BYTES: usize = 64;
+const WARM_LINES: usize = 6;
 const ENTRY_HEAD_BYTES: usize = 12;
 
 pub(super) struct RecentValues {
@@ -98,6 +102,36 @@ pub(super) struct Look<'c> {
 }
 
 impl Look<'_> {
+    /// Brings what `find` is going to read of these keys into the processor's cache. Here the misses overlap; there each waits for the last.
+    pub(super) fn warm(&self, hashes: &[u64]) {
+        let values = &*self.values;
+        if values.buckets.is_empty() {
+            return;
+        }
+        let bucket = |hash: u64| &values.buckets[hash as usize % values.buckets.len()];
+        for &hash in hashes {
+            let [first, .., last] = bucket(hash);
+            black_box((
+                first.at,
+                last.tag,
+                self.notes[note_of(hash)].load(Ordering::Relaxed),
+            ));
+        }
+        for &hash in hashes {
+            let entry = bucket(hash)
+                .iter()
+                .find_map(|slot| values.entry(slot, hash));
+            for byte in entry
+                .unwrap_or_default()
+                .iter()
+                .step_by(LINE_BYTES)
+                .take(WARM_LINES)
+            {
+                black_box(*byte);
+            }
+        }
+    }
+
     /// What a snapshot of sequence number `number` holds under `key`, if that is known.
     pub(super) fn find(&self, key: &[u8], hash: u64, number: u64) -> Option<&[u8]> {
         let (seen, value) = self.values.find(key, hash)?;
