@@ -17,13 +17,13 @@ export const PROCESS_IO: Io = {
   environment: process.env,
 };
 
-/** Writes and waits until the stream has taken it: nothing is lost when the process ends next. */
-export function write(stream: Writable, chunk: string | Uint8Array): Promise<void> {
+/** Writes and waits until the stream has taken it: nothing is lost when the process ends next. False: nobody reads it any more. */
+export function write(stream: Writable, chunk: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {
     stream.write(chunk, (error) => {
-      if (error === null || error === undefined) resolve();
+      if (error === null || error === undefined) resolve(true);
       // Whoever read our output has gone (`eraft scan | head`): no failure of ours.
-      else if ('code' in error && error.code === 'EPIPE') resolve();
+      else if ('code' in error && error.code === 'EPIPE') resolve(false);
       else reject(error);
     });
   });

@@ -14,6 +14,7 @@ import { addRestore } from './commands/restore.js';
 import { addServe } from './commands/serve.js';
 import { addShard } from './commands/shard.js';
 import { addStatus } from './commands/status.js';
+import { addWatch } from './commands/watch.js';
 import { addWrites } from './commands/writes.js';
 import { EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
 import type { Io } from './io.js';
@@ -44,6 +45,7 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
   addCluster(program, io, run);
   addReads(program, io, run);
   addWrites(program, io, run);
+  addWatch(program, io, run);
   addStatus(program, io, run);
   addNode(program, io, run);
   addShard(program, io, run);

@@ -67,6 +67,22 @@ async function beginPart(parts: HistoryParts, range: Range, deadline: number, si
   }
 }
 
+/** @throws EraftError ERAFT_HISTORY_LOST, if a replica says so in time */
+export async function demandHistory(
+  parts: HistoryParts,
+  trails: readonly Trail[],
+  deadline: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const least = { unsent: NONE, kinds: 0xff, first: NONE, end: NONE, pageBytes: 0, keysOnly: true, waits: false };
+  const asked = trails.map((trail) =>
+    askHistory(parts, { ...trail, ...least }, deadline, signal).catch((error) => {
+      if (!mayPass(error)) throw error;
+    }),
+  );
+  await Promise.all(asked);
+}
+
 /**
  * Steps without end. Nothing is asked of a trail before its last page was taken, so a slow caller holds one page of each.
  *

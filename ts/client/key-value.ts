@@ -104,6 +104,8 @@ export interface LockOptions {
   signal?: AbortSignal | undefined;
   /** How long to wait for it. Default: for ever. */
   timeoutMs?: number | undefined;
+  /** false: give up at once if somebody holds it, or waits for it. */
+  wait?: boolean | undefined;
 }
 
 /** A lock that is held. It is renewed in the background, and keeps the process alive. */

@@ -17,7 +17,16 @@ import { aborted } from './call.js';
 import { shown } from './cross-shard.js';
 import { askHistory, type HistoryParts, isHistoryLost, mayPass, pause, type Told, tell } from './history.js';
 import type { Held, LockOptions } from './key-value.js';
-import { command, demandInteger, demandNames, demandOptions, signalOf, TIMEOUT_MS_MAX, timeoutOf } from './options.js';
+import {
+  command,
+  demandInteger,
+  demandNames,
+  demandOptions,
+  flagOf,
+  signalOf,
+  TIMEOUT_MS_MAX,
+  timeoutOf,
+} from './options.js';
 import { rangeOf } from './range.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
@@ -27,7 +36,7 @@ const RELY_FOR = 0.8;
 const PAUSE_MS = 50;
 /** Of one request for its turn: one that is given up stays at its replica for so long. */
 const WAIT_MS_MAX = 20_000;
-const NAMES = ['ttlMs', 'value', 'signal', 'timeoutMs'];
+const NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 const TURNS = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0, keysOnly: true, waits: true };
 
 export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}): Promise<Held> {
@@ -37,10 +46,11 @@ export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}
   const { ttlMs = TTL_MS.default, value = '' } = o;
   demandInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
   demandBytes(value, 'value');
-  const deadline = parts.clock.now() + timeoutOf(o.timeoutMs, Number.POSITIVE_INFINITY);
+  const waits = flagOf(o.wait ?? true, 'wait');
+  const deadline = parts.clock.now() + timeoutOf(o.timeoutMs, waits ? Number.POSITIVE_INFINITY : parts.timeoutMs);
   const signal = signalOf(o);
   if (signal?.aborted) throw aborted(signal, 'not-applied');
-  return await new Claim(parts, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline);
+  return await new Claim(parts, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, waits);
 }
 
 class Claim {
@@ -67,9 +77,9 @@ class Claim {
     parts.atClose.add(this.#onClose);
   }
 
-  async acquire(value: Uint8Array, deadline: number): Promise<Held> {
+  async acquire(value: Uint8Array, deadline: number, waits: boolean): Promise<Held> {
     try {
-      return this.#held(await this.#wait(Buffer.concat([this.#id, value]), deadline));
+      return this.#held(await this.#wait(Buffer.concat([this.#id, value]), deadline, waits));
     } catch (error) {
       void this.#end(error);
       throw this.#over.signal.reason;
@@ -77,7 +87,7 @@ class Claim {
   }
 
   /** Each request renews its place in the queue. Returns the token. */
-  async #wait(request: Uint8Array, deadline: number): Promise<number> {
+  async #wait(request: Uint8Array, deadline: number, waits: boolean): Promise<number> {
     const { clock } = this.#parts;
     let isTaken = false;
     let failure: EraftError | undefined;
@@ -86,13 +96,18 @@ class Claim {
       if (EraftError.is(told)) failure = told;
       else if (told.place !== undefined) {
         isTaken = true;
+        if (!waits) break;
         await this.#turn(told.place, Math.min(deadline, sentAt + RENEW_AFTER * this.#ttlMs));
       } else if (told.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
         this.#rely(sentAt);
         return told.number;
       }
     }
-    if (isTaken) throw new EraftError('ERAFT_LOCK_TAKEN', `the lock ${shown(this.#name)} did not become free in time`);
+    if (isTaken)
+      throw new EraftError(
+        'ERAFT_LOCK_TAKEN',
+        `the lock ${shown(this.#name)} is taken: wait longer, or call again later`,
+      );
     const why = failure?.retryable === true ? failure.message : 'the cluster has not answered in time';
     throw new EraftError('ERAFT_UNAVAILABLE', `the lock ${shown(this.#name)} was not taken: ${why}`, {
       cause: failure,

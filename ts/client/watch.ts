@@ -5,7 +5,7 @@ import { onAbort } from './abort.js';
 import { aborted } from './call.js';
 import type { Codec } from './codec.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type Trail } from './cursor.js';
-import { beginTrails, follow } from './following.js';
+import { beginTrails, demandHistory, follow } from './following.js';
 import { type HistoryParts, isHistoryLost, mayPass, type RawChange } from './history.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from './key-value.js';
 import { demandNames, demandOptions, flagOf, signalOf, timeoutOf } from './options.js';
@@ -18,6 +18,7 @@ const NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
 interface Plan {
   readonly range: Range;
   readonly initial: boolean;
+  readonly resumes: boolean;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
 }
@@ -45,7 +46,13 @@ async function begin(parts: HistoryParts, o: WatchOptions = {}): Promise<Begun> 
   demandOptions(o);
   demandNames('watch', o, NAMES);
   const timeoutMs = timeoutOf(o.timeoutMs, parts.timeoutMs);
-  const plan = { range: keysOf(o), initial: flagOf(o.initial, 'initial'), timeoutMs, signal: signalOf(o) };
+  const plan = {
+    range: keysOf(o),
+    initial: flagOf(o.initial, 'initial'),
+    resumes: o.cursor !== undefined,
+    timeoutMs,
+    signal: signalOf(o),
+  };
   parts.demandOpen();
   return [plan, o.cursor === undefined ? await fromNow(parts, plan) : decodeCursor(o.cursor, plan.range)];
 }
@@ -109,6 +116,7 @@ async function* batchesFrom<K, V>(
   first: readonly Trail[],
 ): AsyncGenerator<ChangeBatch<K, V>, never> {
   let from = first;
+  if (plan.resumes && !plan.initial) await demandHistory(parts, from, parts.clock.now() + plan.timeoutMs, plan.signal);
   yield batchOf([], from);
   for (;;) {
     let wasReady = isReady(from);

@@ -16,6 +16,7 @@ import { changeShards, listShards } from './http-shards.js';
 import { makeSnapshot, streamSnapshot } from './http-snapshot.js';
 import { badRequest, Query } from './http-text.js';
 import { transact } from './http-transact.js';
+import { watch } from './http-watch.js';
 import type { ServerLimits } from './limits.js';
 import type { Unread } from './unread.js';
 
@@ -51,7 +52,7 @@ export class HttpApi {
   readonly #loopback: boolean;
   readonly #routes: ReadonlyMap<string, Route>;
   #served: Served | undefined;
-  #closing = false;
+  readonly #closing = new AbortController();
   #idle: (() => void) | undefined;
 
   /** loopback: the server listens on a loopback address alone. */
@@ -84,7 +85,7 @@ export class HttpApi {
 
   /** Refuses new requests, and waits at most `drainMs` for those that are being answered. */
   async close(): Promise<void> {
-    this.#closing = true;
+    this.#closing.abort();
     if (this.counts.inFlightNow === 0) return;
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, this.#limits.drainMs);
@@ -111,7 +112,7 @@ export class HttpApi {
     }
     if (answer !== undefined && response.started) response.destroy();
     else if (answer !== undefined && !response.aborted) {
-      const closing = this.#closing ? { Connection: 'close' } : {};
+      const closing = this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(answer.status, { ...answer.headers, ...closing }, answer.body);
       this.#unread.set(response, answer.body.length, () => response.destroy());
     }
@@ -127,7 +128,8 @@ export class HttpApi {
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw notAllowed(request.method, route);
     const served = this.#served;
-    if (served === undefined || this.#closing) {
+    const closing = this.#closing.signal;
+    if (served === undefined || closing.aborted) {
       const state = served === undefined ? 'this replica is still recovering its data' : 'this server is closing';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}: call again, or ask another replica`);
     }
@@ -145,7 +147,7 @@ export class HttpApi {
     if (places !== undefined) places.taken += 1;
     const isCrowded = places !== undefined && 2 * places.taken > places.max;
     try {
-      return await handler({ request, body, response, served, unread: this.#unread, signal, isCrowded });
+      return await handler({ request, body, response, served, unread: this.#unread, signal, closing, isCrowded });
     } finally {
       if (places !== undefined) places.taken -= 1;
     }
@@ -158,9 +160,15 @@ export class HttpApi {
   }
 }
 
-function routesOf({ httpRequestsMax, httpDownloadsMax, httpBodyBytesMax }: ServerLimits): ReadonlyMap<string, Route> {
+function routesOf({
+  httpRequestsMax,
+  httpDownloadsMax,
+  httpWatchesMax,
+  httpBodyBytesMax,
+}: ServerLimits): ReadonlyMap<string, Route> {
   const requests: Places = { what: 'HTTP requests are being answered', max: httpRequestsMax, taken: 0 };
   const downloads: Places = { what: 'scans and snapshots are being sent', max: httpDownloadsMax, taken: 0 };
+  const watches: Places = { what: 'watches are open', max: httpWatchesMax, taken: 0 };
   const route = (handlers: Readonly<Record<string, Handler>>, places?: Places, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
@@ -173,6 +181,7 @@ function routesOf({ httpRequestsMax, httpDownloadsMax, httpBodyBytesMax }: Serve
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
     ['/v1/scan', route({ GET: scan }, downloads)],
+    ['/v1/watch', route({ GET: watch, POST: watch }, watches, VALUE_BYTES_MAX)],
     ['/v1/snapshot', route({ GET: streamSnapshot, POST: makeSnapshot }, downloads)],
     ['/v1/cluster/nodes', route({ GET: listNodes, POST: changeNodes }, requests)],
     ['/v1/cluster/shards', route({ GET: listShards, POST: changeShards }, requests)],

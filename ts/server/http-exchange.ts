@@ -37,6 +37,8 @@ export interface Exchange {
   readonly unread: Unread;
   /** Aborted when the peer leaves. */
   readonly signal: AbortSignal;
+  /** Aborted when the server closes: for what would go on for ever. */
+  readonly closing: AbortSignal;
   /** More than half of the places for such requests are taken. */
   readonly isCrowded: boolean;
 }

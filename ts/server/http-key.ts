@@ -53,8 +53,9 @@ async function get(exchange: Exchange): Promise<Answer> {
 }
 
 async function put(exchange: Exchange): Promise<Answer> {
-  const { key, query } = keyOf(exchange, ['timeout']);
-  return write(exchange, query, { operations: [{ put: key, value: exchange.body }], when: conditions(exchange, key) });
+  const { key, query } = keyOf(exchange, ['ttlMs', 'timeout']);
+  const operations = [{ put: key, value: exchange.body, ttlMs: ttlOf(query) }];
+  return write(exchange, query, { operations, when: conditions(exchange, key) });
 }
 
 async function remove(exchange: Exchange): Promise<Answer> {
@@ -63,20 +64,35 @@ async function remove(exchange: Exchange): Promise<Answer> {
 }
 
 async function modify(exchange: Exchange): Promise<Answer> {
-  const { key, query } = keyOf(exchange, ['op', 'timeout']);
+  const { key, query } = keyOf(exchange, ['op', 'ttlMs', 'timeout']);
   if (conditions(exchange, key).length > 0)
     throw badRequest('If-Match and If-None-Match belong to GET, PUT and DELETE');
+  if (query.text('op') === 'touch') return touch(exchange, query, key);
   return write(exchange, query, { operations: [operation(query, key, exchange.body)], when: [] });
+}
+
+/** It may be repeated as it is, so it has no place in a session. */
+async function touch({ request, served, signal }: Exchange, query: Query, key: Uint8Array): Promise<Answer> {
+  if (request.header('idempotency-key') !== '') throw badRequest('touch takes no Idempotency-Key: just send it again');
+  const ttlMs = query.text('ttlMs') === 'never' ? null : query.neededInteger('ttlMs', Number.MAX_SAFE_INTEGER);
+  if (await served.kv.touch(key, ttlMs, { timeoutMs: timeoutOf(query), signal })) return json(200, { ok: true });
+  throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'there is no such key');
+}
+
+function ttlOf(query: Query): number | undefined {
+  return query.integer('ttlMs', 1, Number.MAX_SAFE_INTEGER);
 }
 
 function operation(query: Query, key: Uint8Array, body: Uint8Array): Operation {
   const op = query.text('op');
+  const ttlMs = ttlOf(query);
+  if (op === 'append' && ttlMs !== undefined) throw badRequest('append takes no ttlMs: the key keeps its time');
   if (op === 'append') return { append: key, value: body };
-  if (op !== 'increment') throw badRequest('parameter op must be append or increment');
+  if (op !== 'increment') throw badRequest('parameter op must be append, increment or touch');
   if (body.length > NUMBER_BYTES_MAX) throw badRequest('the body of an increment must be a whole number');
   const digits = Buffer.from(body).toString('latin1').trim();
   const max = Number.MAX_SAFE_INTEGER;
-  return { increment: key, by: digits === '' ? 1 : integerIn(digits, -max, max, 'the body of an increment') };
+  return { increment: key, ttlMs, by: digits === '' ? 1 : integerIn(digits, -max, max, 'the body of an increment') };
 }
 
 function conditions({ request }: Exchange, key: Uint8Array): Condition[] {

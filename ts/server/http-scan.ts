@@ -1,16 +1,13 @@
 // GET /v1/scan: a range as NDJSON, one entry a line, page after page at the speed of the reader.
 import type { ScanOptions } from '../client/key-value.js';
+import { BOUNDS } from '../client/range.js';
 import { deliver, demandPlace, type Exchange, headAlone, timeoutOf } from './http-exchange.js';
 import { type Answer, answerOf } from './http-problem.js';
 import { Query } from './http-text.js';
 import { jsonEntry } from './http-writes.js';
 
 const PARAMETERS = [
-  'prefix',
-  'gte',
-  'gt',
-  'lt',
-  'lte',
+  ...BOUNDS,
   'reverse',
   'limit',
   'keysOnly',
@@ -59,15 +56,10 @@ export async function scan(exchange: Exchange): Promise<Answer | undefined> {
 }
 
 function scanOptions(query: Query): ScanOptions {
-  const range: Record<string, Uint8Array> = {};
-  for (const name of ['prefix', 'gte', 'gt', 'lt', 'lte'] as const) {
-    const bytes = query.bytes(name);
-    if (bytes !== undefined) range[name] = bytes;
-  }
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
   const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
   return {
-    ...range,
+    ...query.given(BOUNDS),
     ...(limit === undefined ? {} : { limit }),
     ...(minRevision === undefined ? {} : { minRevision }),
     reverse: query.flag('reverse'),

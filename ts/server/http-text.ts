@@ -55,6 +55,11 @@ export class Query {
     return this.#values.get(name);
   }
 
+  /** Those of these parameters that are there. */
+  given(names: readonly string[]): Record<string, Uint8Array> {
+    return Object.fromEntries([...this.#values].filter(([name]) => names.includes(name)));
+  }
+
   text(name: string): string | undefined {
     const bytes = this.#values.get(name);
     return bytes === undefined ? undefined : Buffer.from(bytes).toString('utf8');

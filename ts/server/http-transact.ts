@@ -43,7 +43,7 @@ export function parseTransaction(body: Uint8Array): Write {
 
 function parseOperation(value: unknown, index: number): Operation {
   const at = `ops[${index}]`;
-  const op = fields(value, at, ['put', 'append', 'delete', 'increment', 'value', 'by']);
+  const op = fields(value, at, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs']);
   const kinds = ['put', 'append', 'delete', 'increment'].filter((kind) => kind in op);
   const kind = kinds[0];
   if (kind === undefined || kinds.length > 1) throw badRequest(`${at} must have one of put, append, delete, increment`);
@@ -52,10 +52,12 @@ function parseOperation(value: unknown, index: number): Operation {
   for (const other of ['value', 'by']) {
     if (other in op && other !== takes) throw badRequest(`${at}: ${kind} takes no ${other}`);
   }
+  const expiry = 'ttlMs' in op ? { ttlMs: wholeNumber(op.ttlMs, `${at}.ttlMs`, 1) } : {};
+  if ('ttlMs' in op && (kind === 'delete' || kind === 'append')) throw badRequest(`${at}: ${kind} takes no ttlMs`);
   if (kind === 'delete') return { delete: key };
-  if (kind === 'increment') return { increment: key, by: wholeNumber(op.by ?? 1, `${at}.by`) };
+  if (kind === 'increment') return { increment: key, by: wholeNumber(op.by ?? 1, `${at}.by`), ...expiry };
   const bytes = bytesOfJson(op.value, `${at}.value`);
-  return kind === 'put' ? { put: key, value: bytes } : { append: key, value: bytes };
+  return kind === 'put' ? { put: key, value: bytes, ...expiry } : { append: key, value: bytes };
 }
 
 function parseCondition(value: unknown, index: number): Condition {

@@ -43,10 +43,11 @@ export function keyValueWriter(kv: KeyValue): Writer {
       const decision = await kv.transact(operations, { ...options, when });
       return decision.ok ? { ok: true, revision: decision.revision } : decision;
     }
-    if ('put' in only) return { ok: true, revision: (await kv.put(only.put, only.value, options)).revision };
     if ('delete' in only) return { ok: true, revision: (await kv.delete(only.delete, options)).revision };
     if ('append' in only) return { ok: true, ...(await kv.append(only.append, only.value, options)) };
-    return { ok: true, ...(await kv.increment(only.increment, only.by, options)) };
+    const expiring = { ...options, ttlMs: only.ttlMs };
+    if ('put' in only) return { ok: true, revision: (await kv.put(only.put, only.value, expiring)).revision };
+    return { ok: true, ...(await kv.increment(only.increment, only.by, expiring)) };
   };
 }
 

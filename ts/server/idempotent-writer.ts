@@ -13,6 +13,7 @@ import { EraftError } from '../base/errors.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
 import { shown } from '../client/cross-shard.js';
 import type { Condition, Operation } from '../client/key-value.js';
+import { operationCommand } from '../client/options.js';
 import type { Requester } from '../kv/requester.js';
 import {
   COMMAND,
@@ -204,10 +205,8 @@ function addCondition(scratch: CommandScratch, condition: Condition): void {
 }
 
 function addOperation(scratch: CommandScratch, operation: Operation): void {
-  if ('put' in operation) scratch.add(COMMAND.put, 0, 0, operation.put, operation.value);
-  else if ('append' in operation) scratch.add(COMMAND.append, 0, 0, operation.append, operation.value);
-  else if ('delete' in operation) scratch.add(COMMAND.delete, 0, 0, operation.delete);
-  else scratch.add(COMMAND.increment, 0, 0, operation.increment, NOTHING, operation.by);
+  const { kind, key, value, number } = operationCommand(operation);
+  scratch.add(kind, 0, 0, key, value, number);
 }
 
 function keyOf(operation: Operation): Bytes {

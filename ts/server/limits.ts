@@ -31,6 +31,7 @@ export interface ServerLimits {
   readonly httpRequestsMax: number;
   /** Scans and snapshots being sent over HTTP, which have places of their own. */
   readonly httpDownloadsMax: number;
+  readonly httpWatchesMax: number;
   /** Of the JSON of a transaction. The body of a put is bounded by the largest value. */
   readonly httpBodyBytesMax: number;
   /** WebSocket peers are pinged, and closed when they are silent for so long. Multiple of 4, 8 to 960. */
@@ -58,6 +59,7 @@ export const SERVER_LIMITS: ServerLimits = {
   slowReaderBytes: 64 * KiB,
   httpRequestsMax: 256,
   httpDownloadsMax: 32,
+  httpWatchesMax: 4_096,
   httpBodyBytesMax: 4 * MiB,
   idleSeconds: 60,
   httpIdleMs: 30_000,

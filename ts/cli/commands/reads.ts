@@ -10,9 +10,12 @@ import {
   type EncodingFlags,
   encodingOf,
   keyOf,
+  type RangeFlags,
+  rangeOf,
   wholeNumber,
   withClient,
   withClientFlags,
+  withRangeFlags,
 } from './shared.js';
 
 interface ReadFlags extends ClientFlags, EncodingFlags {
@@ -20,10 +23,7 @@ interface ReadFlags extends ClientFlags, EncodingFlags {
   readonly hexKey?: boolean;
 }
 
-interface ScanFlags extends ReadFlags {
-  readonly prefix?: string;
-  readonly from?: string;
-  readonly to?: string;
+interface ScanFlags extends ReadFlags, RangeFlags {
   readonly limit?: string;
   readonly reverse?: boolean;
   readonly keysOnly?: boolean;
@@ -72,10 +72,7 @@ async function get(given: string, flags: ReadFlags, io: Io): Promise<ExitCode> {
 }
 
 function scanOptionsOf(flags: ScanFlags): ScanOptions {
-  const options: ScanOptions = readOptionsOf(flags);
-  if (flags.prefix !== undefined) options.prefix = keyOf(flags.prefix, flags.hexKey);
-  if (flags.from !== undefined) options.gte = keyOf(flags.from, flags.hexKey);
-  if (flags.to !== undefined) options.lt = keyOf(flags.to, flags.hexKey);
+  const options: ScanOptions = { ...readOptionsOf(flags), ...rangeOf(flags) };
   if (flags.limit !== undefined) options.limit = wholeNumber('--limit', flags.limit, 1);
   if (flags.reverse === true) options.reverse = true;
   if (flags.keysOnly === true) options.keysOnly = true;
@@ -109,10 +106,7 @@ export function addReads(program: Command, io: Io, run: (action: Action) => void
   withReadFlags(
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
   ).action((key: string, flags: ReadFlags) => run(() => get(key, flags, io)));
-  withReadFlags(program.command('scan').description('print keys and values, sorted by key'))
-    .option('--prefix <prefix>', 'only keys that start with this')
-    .option('--from <key>', 'only keys from this one on')
-    .option('--to <key>', 'only keys before this one')
+  withRangeFlags(withReadFlags(program.command('scan').description('print keys and values, sorted by key')))
     .option('--limit <number>', 'print at most so many entries')
     .option('--reverse', 'from the last key to the first')
     .option('--keys-only', 'print no values')

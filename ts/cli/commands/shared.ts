@@ -2,6 +2,8 @@
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
+import type { ScanOptions } from '../../client/key-value.js';
+import type { RangeOptions } from '../../client/range.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { UsageError } from '../exit.js';
 import { type Io, readAll } from '../io.js';
@@ -112,6 +114,28 @@ export function keyOf(given: string, hexKey: boolean | undefined): string | Uint
     '--hex-key was given',
     'write two digits for each byte, as in 00ff',
   );
+}
+
+export interface RangeFlags {
+  readonly prefix?: string;
+  readonly from?: string;
+  readonly to?: string;
+  readonly hexKey?: boolean;
+}
+
+export function withRangeFlags(command: Command): Command {
+  return command
+    .option('--prefix <prefix>', 'only keys that start with this')
+    .option('--from <key>', 'only keys from this one on')
+    .option('--to <key>', 'only keys before this one');
+}
+
+export function rangeOf(flags: RangeFlags): RangeOptions {
+  const options: ScanOptions = {};
+  if (flags.prefix !== undefined) options.prefix = keyOf(flags.prefix, flags.hexKey);
+  if (flags.from !== undefined) options.gte = keyOf(flags.from, flags.hexKey);
+  if (flags.to !== undefined) options.lt = keyOf(flags.to, flags.hexKey);
+  return options;
 }
 
 /** A value from the command line, from standard input (`-`), or from a file. */

@@ -1,7 +1,7 @@
-// eraft put, append, delete, increment and cas.
+// eraft put, append, delete, increment, cas and touch.
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
-import type { Condition } from '../../client/key-value.js';
+import type { Condition, Expiring } from '../../client/key-value.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import type { Action } from '../program.js';
@@ -11,6 +11,7 @@ interface WriteFlags extends ClientFlags {
   readonly json?: boolean;
   readonly hexKey?: boolean;
   readonly file?: string;
+  readonly ttlMs?: string;
 }
 
 interface CasFlags extends WriteFlags {
@@ -25,10 +26,14 @@ async function tell(io: Io, flags: WriteFlags, facts: Readonly<Record<string, un
   await write(io.stdout, flags.json === true ? `${JSON.stringify(facts)}\n` : `${words}\n`);
 }
 
+function expiryOf({ ttlMs }: WriteFlags): Expiring {
+  return { ttlMs: ttlMs === undefined ? undefined : wholeNumber('--ttl-ms', ttlMs, 1) };
+}
+
 async function put(given: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
   const key = keyOf(given, flags.hexKey);
   const bytes = await valueBytes(value, flags.file, io);
-  const { revision } = await withClient(flags, io, (client) => client.put(key, bytes));
+  const { revision } = await withClient(flags, io, (client) => client.put(key, bytes, expiryOf(flags)));
   await tell(io, flags, { revision }, `revision ${revision}`);
   return EXIT.ok;
 }
@@ -51,9 +56,18 @@ async function remove(given: string, flags: WriteFlags, io: Io): Promise<ExitCod
 async function increment(given: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
   const key = keyOf(given, flags.hexKey);
   const summand = by === undefined ? 1 : wholeNumber('<by>', by, Number.MIN_SAFE_INTEGER);
-  const { revision, value } = await withClient(flags, io, (client) => client.increment(key, summand));
+  const { revision, value } = await withClient(flags, io, (client) => client.increment(key, summand, expiryOf(flags)));
   await tell(io, flags, { revision, value }, String(value));
   return EXIT.ok;
+}
+
+async function touch(given: string, ms: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = keyOf(given, flags.hexKey);
+  const ttlMs = ms === 'never' ? null : wholeNumber('<ms>', ms, 1);
+  const ok = await withClient(flags, io, (client) => client.touch(key, ttlMs));
+  const done = ttlMs === null ? 'does not expire' : `expires in ${ttlMs} ms`;
+  await tell(io, flags, { ok }, ok ? done : 'not changed: the key does not exist');
+  return ok ? EXIT.ok : EXIT.notFound;
 }
 
 /** @throws UsageError unless exactly one condition was given */
@@ -76,7 +90,7 @@ async function compareAndSwap(given: string, value: string | undefined, flags: C
   const key = keyOf(given, flags.hexKey);
   const condition = conditionOf(key, flags);
   const bytes = await valueBytes(value, flags.file, io);
-  const decision = await withClient(flags, io, (client) => client.compareAndSwap(condition, bytes));
+  const decision = await withClient(flags, io, (client) => client.compareAndSwap(condition, bytes, expiryOf(flags)));
   if (decision.ok) {
     await tell(io, flags, { ok: true, revision: decision.revision }, `revision ${decision.revision}`);
     return EXIT.ok;
@@ -97,8 +111,10 @@ function withWriteFlags(command: Command, hasValue: boolean): Command {
 
 export function addWrites(program: Command, io: Io, run: (action: Action) => void): void {
   const value = "the value, or '-' for standard input";
+  const expires = 'the key expires after this many milliseconds';
   withWriteFlags(program.command('put').argument('<key>').argument('[value]', value), true)
     .description('set the value of a key')
+    .option('--ttl-ms <ms>', expires)
     .action((key: string, given: string | undefined, flags: WriteFlags) => run(() => put(key, given, flags, io)));
   withWriteFlags(program.command('append').argument('<key>').argument('[value]', value), true)
     .description('add to the end of a value')
@@ -111,13 +127,21 @@ export function addWrites(program: Command, io: Io, run: (action: Action) => voi
     false,
   )
     .description('add to a number and print it')
+    .option('--ttl-ms <ms>', `${expires}, unless it has a time already`)
     .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
+  withWriteFlags(
+    program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"),
+    false,
+  )
+    .description('set when a key expires; exit code 4 if it does not exist')
+    .action((key: string, ms: string, flags: WriteFlags) => run(() => touch(key, ms, flags, io)));
   withWriteFlags(program.command('cas').argument('<key>').argument('[value]', value), true)
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
     .option('--if-value <value>', 'only if the key has this value')
     .option('--if-absent', 'only if the key does not exist')
     .option('--if-present', 'only if the key exists')
+    .option('--ttl-ms <ms>', expires)
     .action((key: string, given: string | undefined, flags: CasFlags) =>
       run(() => compareAndSwap(key, given, flags, io)),
     );

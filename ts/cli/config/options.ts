@@ -180,6 +180,11 @@ export const OPTIONS: readonly Option[] = [
     'Unanswered reads and scans, counted in client batches. As many again may wait for a revision, or for their client to read its answers.',
   ),
   replica('readBytesMax', size, 'The same, in bytes.'),
+  replica(
+    'watchersMax',
+    limit,
+    'Watches and locks that wait for a change on this node. A watch counts once for each shard that it covers.',
+  ),
   replica('waitingFramesMax', limit, 'Requests that may wait until there is a leader.'),
   replica('waitingBytesMax', size, 'The same, in bytes.'),
   replica('forwardFramesMax', limit, 'Unanswered requests that were forwarded to the leader.'),
@@ -246,12 +251,14 @@ export const OPTIONS: readonly Option[] = [
   server('slowReaderMs', milliseconds, 'A waiting connection reads `slowReaderBytes` in each such time, or is closed.'),
   server('slowReaderBytes', size, 'See `slowReaderMs`.'),
   server('httpRequestsMax', limit, 'HTTP requests that are answered at the same time. Beyond it: HTTP 429.'),
+  server('watchesMax', limit, 'Watches and waiting locks of one connection. Further ones wait for a place.'),
   server(
     'httpDownloadsMax',
     limit,
     'Scans and snapshots that are sent over HTTP at the same time. Beyond it: HTTP 429.',
   ),
   server('httpBodyBytesMax', size, 'The largest body of an HTTP transaction.'),
+  server('httpWatchesMax', limit, 'Watches over HTTP. Beyond it: HTTP 429.'),
   server(
     'idleSeconds',
     integer(8, '<seconds>'),

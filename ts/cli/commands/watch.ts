@@ -1,0 +1,60 @@
+// eraft watch.
+import type { Command } from 'commander';
+import { jsonChange } from '../../client/change-json.js';
+import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type Io, write } from '../io.js';
+import type { Action } from '../program.js';
+import {
+  type ClientFlags,
+  type Encoded,
+  type EncodingFlags,
+  encodingOf,
+  keyOf,
+  type RangeFlags,
+  rangeOf,
+  withClient,
+  withClientFlags,
+  withRangeFlags,
+} from './shared.js';
+
+interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
+  readonly initial?: boolean;
+  readonly cursor?: string;
+}
+
+async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<ExitCode> {
+  const how = encodingOf(flags);
+  const options: WatchOptions = { ...rangeOf(flags), initial: flags.initial, cursor: flags.cursor };
+  if (key !== undefined) options.key = keyOf(key, flags.hexKey);
+  await withClient(flags, io, async (client) => {
+    try {
+      for await (const batch of client.watch(options).batches())
+        if (!(await write(io.stdout, linesOf(batch, how)))) return;
+    } catch (error) {
+      if (!(error instanceof TypeError || error instanceof RangeError)) throw error;
+      throw new UsageError('cannot watch that', error.message, 'eraft watch --help lists the options');
+    }
+  });
+  return EXIT.ok;
+}
+
+function linesOf({ changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>, how: Encoded | 'json'): string {
+  if (how === 'json') return `${JSON.stringify({ changes: changes.map(jsonChange), cursor })}\n`;
+  const shown = (bytes: Uint8Array): string => `\t${Buffer.from(bytes).toString(how === 'text' ? 'utf8' : how)}`;
+  const line = (change: Change<Uint8Array, Uint8Array>): string =>
+    `${change.type}${'key' in change ? shown(change.key) : ''}${'value' in change ? shown(change.value) : ''}\n`;
+  return changes.map(line).join('');
+}
+
+export function addWatch(program: Command, io: Io, run: (action: Action) => void): void {
+  withRangeFlags(withClientFlags(program.command('watch').argument('[key]', 'only this key')))
+    .description('print changes as they happen, until Ctrl-C')
+    .option('--initial', "first print the keys as they are, then 'ready'")
+    .option('--cursor <cursor>', 'go on behind this cursor of --json')
+    .option('--hex', 'print bytes as hexadecimal digits')
+    .option('--base64', 'print bytes as base64')
+    .option('--json', 'print a line of JSON for each batch of changes, with revisions and the cursor')
+    .option('--hex-key', 'keys are given as hexadecimal digits')
+    .action((key: string | undefined, flags: WatchFlags) => run(() => watch(key, flags, io)));
+}
