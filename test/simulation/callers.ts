@@ -26,6 +26,7 @@ export interface CallersOptions {
   readonly ids: readonly number[];
   /** Promises may have been settled: what waits for them has to run. */
   readonly onSettle: () => void;
+  readonly onConnected: (store: Store, clock: ProcessClock) => void;
   readonly onDefect: (error: unknown) => void;
 }
 
@@ -225,6 +226,7 @@ class SimulatedClient implements Asker {
         this.#client = client;
         this.#store = client.as('utf8', 'utf8');
         this.#met = this.#o.history();
+        this.#o.onConnected(this.#store, clock);
       },
       (error: unknown) => {
         if (!EraftError.is(error)) onDefect(error);

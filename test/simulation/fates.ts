@@ -28,6 +28,12 @@ export interface Committed {
   scopeAt(index: number): Scope;
 }
 
+export interface Applied extends DecodedCommand {
+  readonly revision: number;
+  /** Of its record. */
+  readonly time: number;
+}
+
 const COMMANDS = 2;
 const PREFIX_BYTES = 8;
 
@@ -66,8 +72,17 @@ export class Fates {
   }
 
   /** The revision of each write that was applied and can be told from all others. */
-  #revisions({ committed, origin, scopeAt }: Committed): Map<string, number> {
+  #revisions(log: Committed): Map<string, number> {
     const found = new Map<string, number>();
+    for (const applied of this.applied(log)) {
+      const mark = markOfCommand(applied);
+      if (mark !== null) found.set(mark, applied.revision);
+    }
+    return found;
+  }
+
+  /** The commands of a log that were evaluated, and the parts of its transactions. */
+  *applied({ committed, origin, scopeAt }: Committed): Generator<Applied> {
     const sessions = new Sessions(this.#sessionsMax);
     for (const [i, { term, crc }] of committed.entries()) {
       if (i < (origin?.index ?? 0)) continue;
@@ -79,21 +94,18 @@ export class Fates {
         const length = view.getUint32(at, true);
         const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
         const commands = decodeCommands(body);
-        const isNext = isMeant(commands, scopeAt(i)) && sessions.take(body, revision);
+        const isNext = sessions.take(body, revision, isMeant(commands, scopeAt(i)));
         if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
         for (let c = 0; c < commands.length; revision++) {
           const command = commands[c] as DecodedCommand;
           const parts = command.kind === COMMAND.transact ? command.parts : 0;
-          for (const each of commands.slice(c, c + 1 + parts)) {
-            const mark = isNext ? markOfCommand(each) : null;
-            if (mark !== null) found.set(mark, revision);
-          }
+          if (isNext)
+            yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, time: u64(view, 32) }));
           c += 1 + parts;
         }
         at += PREFIX_BYTES + padded(length);
       }
     }
-    return found;
   }
 }
 
@@ -113,13 +125,13 @@ class Sessions {
   }
 
   /** Is this batch, whose first revision is `revision`, applied? */
-  take(body: Uint8Array, revision: number): boolean {
+  take(body: Uint8Array, revision: number, isHere: boolean): boolean {
     const { session, sequence } = decodeBatchHead(body);
-    if (session === 0) return true;
+    if (session === 0) return isHere;
     const known = this.#sessions.get(session);
     if (known?.secret !== decodeSecret(body)) return false;
     known.lastUsed = revision;
-    if (sequence !== known.sequence + 1) return false;
+    if (sequence !== known.sequence + 1 || !isHere) return false;
     known.sequence = sequence;
     return true;
   }
@@ -138,7 +150,9 @@ class Sessions {
 function isMeant(commands: readonly DecodedCommand[], scope: Scope): boolean {
   if (scope.system) return false;
   if (scope.start === '' && scope.end === '') return true;
-  return commands.every(({ key }) => key.length === 0 || covers(scope, hex(key)));
+  const endsHere = ({ kind, value }: DecodedCommand): boolean =>
+    kind !== COMMAND.deleteRange || scope.end === '' || hex(value) <= scope.end;
+  return commands.every((each) => each.key.length === 0 || (covers(scope, hex(each.key)) && endsHere(each)));
 }
 
 function placeOf(op: Operation): number {

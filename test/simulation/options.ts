@@ -18,6 +18,8 @@ export interface RunOptions {
   readonly changeEveryMs: number;
   /** Mean time between two splits and moves of shards, ms of virtual time; 0: there is one shard. */
   readonly placeEveryMs: number;
+  /** Clients also watch, take locks, and write keys that expire. */
+  readonly services: boolean;
   /** In the end the cluster is deleted, and another one made in its place, which the clients find. */
   readonly anew: boolean;
 
@@ -95,6 +97,7 @@ export function drawOptions(seed: number): RunOptions {
     healAll: c.chance(0.7),
     changeEveryMs,
     placeEveryMs,
+    services: new Chance(seed, 'services').chance(0.3),
     anew: c.chance(0.15) && changeEveryMs === 0,
     ...drawClients(c),
     heartbeatIntervalMs,

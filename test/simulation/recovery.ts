@@ -14,6 +14,7 @@ import type { Pace } from './pace.js';
 import { type Processes, RESTART_MS } from './processes.js';
 import type { Replica } from './replica.js';
 import type { Trace } from '../../ts/simulation/trace.js';
+import type { Services } from './services.js';
 import type { Watch } from './watch.js';
 import type { Weather } from '../../ts/simulation/weather.js';
 import type { GroupWorld } from './world.js';
@@ -32,6 +33,7 @@ export interface RecoveryOptions {
   readonly caretaker: Caretaker;
   readonly placer: Placer;
   readonly pace: Pace;
+  readonly services: Services;
   readonly trace: Trace;
   /** Of the cluster that there is now. */
   readonly atlas: () => Atlas;
@@ -102,6 +104,10 @@ export class Recovery {
     if (keys.some(this.#isServed)) await pace.until('an answer to anybody', () => callers.answered > before);
     callers.stopped = true;
     await pace.until('the end of all calls', () => callers.underWay === 0);
+    await this.#o.services.finish(
+      pace,
+      this.#o.watch().groups.every(({ group }) => !this.#o.atlas().isDead(group)),
+    );
     if (this.#canRepair) await pace.until('every log whole', () => !this.#members.some(({ repairing }) => repairing));
     await pace.until('the same log everywhere, applied', () => this.#converged());
     // Of the first group, some may be lost.

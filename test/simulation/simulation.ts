@@ -10,7 +10,7 @@
 //   callers.ts    clients and what they call               invariants/  what is checked after every step
 //   weather.ts, client-network.ts: frames on their way     disk-image.ts  what a disk must hold after a crash
 //   doors.ts      what serves clients in a replica         http-client.ts   exactly once over HTTP
-//   recovery.ts   the end, when all must be well again
+//   recovery.ts   the end, when all must be well again      services.ts  watches, locks, keys that expire
 //   linearizability/  what clients heard, checked          main.ts      the command line; jobs.ts: many seeds
 //
 // Here: one run. First things go wrong for a while (safety: nothing forbidden happens); then a majority is mended (liveness:
@@ -37,6 +37,7 @@ import { Recovery } from './recovery.js';
 import type { Replica } from './replica.js';
 import { replicaOptions } from './replica-options.js';
 import { Trace } from '../../ts/simulation/trace.js';
+import { Services } from './services.js';
 import { Finding, Watch } from './watch.js';
 import { Weather } from '../../ts/simulation/weather.js';
 import { Workload } from './workload.js';
@@ -89,6 +90,7 @@ export class Simulation implements Stage {
   readonly #caretaker: Caretaker;
   readonly #placer: Placer;
   readonly #recovery: Recovery;
+  readonly #services: Services;
   readonly #leaders = new Set<number>();
   #faults = 0;
   #mended = false;
@@ -165,6 +167,8 @@ export class Simulation implements Stage {
       random: new Chance(options.seed, 'servers').next,
       onSettle: this.#pace.settle,
     });
+    const log = () => this.watch.groups.flatMap((group) => [...this.#fates.applied(group)]);
+    this.#services = new Services({ options, log, trace, onDefect: this.#onDefect });
     this.callers = this.#makeCallers(ids);
     this.#recovery = new Recovery({
       ...{ options, cluster, trace, chance: this.chance, processes: this.#processes, weather: this.weather },
@@ -175,6 +179,7 @@ export class Simulation implements Stage {
         caretaker: this.#caretaker,
         placer: this.#placer,
         pace: this.#pace,
+        services: this.#services,
       },
       atlas: () => this.atlas,
       watch: () => this.watch,
@@ -225,6 +230,7 @@ export class Simulation implements Stage {
       history: () => this.history,
       trace: this.trace,
       ids,
+      onConnected: (store, clock) => this.#services.start(store, clock),
       onSettle: this.#pace.settle,
       onDefect: this.#onDefect,
     });
@@ -316,6 +322,7 @@ export class Simulation implements Stage {
 
   async #close(): Promise<void> {
     this.callers.stopped = true;
+    this.#services.stop();
     this.#operator.newcomers.dismissAll();
     const closing = this.callers.close();
     for (let ms = 0; ms < 100; ms++) this.cluster.time.runTo(this.cluster.time.now() + 1);

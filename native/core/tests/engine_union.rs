@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
-use batches::{Batch, GROUP, Log};
+use batches::{Batch, GROUP, Log, TIME};
 use engines::*;
-use eraft_core::command::Split;
+use eraft_core::command::{Split, kind};
 use eraft_core::engine::{
     Attachment, EngineError, ErrorCode, Options, memory_files, recover_folder, restore_folder,
 };
@@ -256,4 +256,32 @@ fn a_shard_that_does_not_know_what_it_has_lost_brings_nothing_back() {
     send(&parts(&ahead, &info), &info, &behind);
     install(&behind, &info);
     assert_eq!(recovered(behind, &dir), values(&[("a", "1"), ("n", "4")]));
+}
+
+#[test]
+fn keys_keep_the_time_that_they_had_left_though_shards_differ_in_theirs() {
+    let held = open(memory(&disk_name("timed"))).unwrap();
+    let mut first = Log::default();
+    let expiring = Batch::new().command(kind::PUT, 0, 0, b"a", b"", 10);
+    write(&held, &mut first, &[expiring]);
+    let mut second = split(&held, &mut first, 2, "h");
+    apply(&held, &first);
+    for _ in 0..50 {
+        write(&held, &mut second, &[set("p", "a millisecond later")]);
+    }
+    apply(&held, &second);
+    let name = disk_name("timed-restored");
+    restore(
+        &name,
+        &[1, 2]
+            .map(|group| parts(&held, &create_of(&held, group)).concat())
+            .concat(),
+    )
+    .unwrap();
+    let held = open(memory(&name)).unwrap();
+    let (found, _) = content(&held, &*memory_files(&name).unwrap(), Path::new("/data"));
+    assert_eq!(
+        found["a"].as_bytes(),
+        (TIME + second.index + 9).to_le_bytes()
+    );
 }

@@ -134,6 +134,12 @@ export class ShardedStore implements AsyncDisposable {
     return client;
   }
 
+  /** They reach no node any more. */
+  cutOff(...clients: readonly Client[]): void {
+    const ids = clients.map((client) => this.#clients.indexOf(client) + 1);
+    for (const { id } of this.sim.replicas) this.#network.cut(id, ids);
+  }
+
   get client(): Client {
     assert.ok(this.#client !== null);
     return this.#client;

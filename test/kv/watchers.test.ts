@@ -1,0 +1,58 @@
+// Who is woken by which change, against a plain search.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { Builder } from 'flatbuffers';
+import { Pending } from '../../ts/kv/pending.js';
+import { NOBODY } from '../../ts/kv/requester.js';
+import { Watchers } from '../../ts/kv/watchers.js';
+import { CHANGE } from '../../ts/proto/change-frames.js';
+import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
+
+const CHANGES = 12;
+const REQUEST = {
+  cluster: '',
+  group: 1,
+  unsent: new Uint8Array(0),
+  kinds: 1 << CHANGE.put,
+  pageBytes: 0,
+  keysOnly: false,
+  waits: true,
+};
+
+/** Puts of keys of one byte; the position of each is its index. */
+function pageOf(keys: readonly number[], from: number, to: number): Buffer {
+  const changes = keys
+    .slice(from, to)
+    .flatMap((key, i) => [CHANGE.put, 0, 1, ...Buffer.alloc(13), from + i, ...Buffer.alloc(7), key]);
+  const b = new Builder();
+  b.finish(ChangePage.createChangePage(b, BigInt(to), BigInt(CHANGES), 0, ChangePage.createChangesVector(b, changes)));
+  return Buffer.from(b.asUint8Array());
+}
+
+test('each watcher is woken at the first change that it wants, in whichever order pages are walked', () => {
+  const key = fc.integer({ min: 240, max: 255 });
+  const place = fc.nat(CHANGES);
+  const asking = fc.array(fc.tuple(key, fc.option(key), place), { minLength: 30 });
+  const history = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
+  fc.assert(
+    fc.property(asking, history, fc.array(fc.tuple(place, place)), (asked, keys, pages) => {
+      const watchers = new Watchers();
+      for (const [i, [first, end, position]] of asked.entries()) {
+        const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
+        watchers.add({ ...REQUEST, ...range, position }, new Pending(NOBODY, 0, 1, i, 0));
+      }
+      const woken = asked.map(() => -1);
+      for (const ends of [...pages, [0, CHANGES]]) {
+        watchers.walk(pageOf(keys, Math.min(...ends), Math.max(...ends)), ({ pending }, position) => {
+          woken[pending.request] = position;
+        });
+      }
+      assert.deepEqual(
+        woken,
+        asked.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
+      );
+      assert.equal(watchers.at(CHANGES).length, woken.filter((at) => at < 0).length);
+    }),
+  );
+});

@@ -1,0 +1,133 @@
+// Watches and keys that expire, while nodes and shards change: clients and nodes that ship, in virtual time.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { LIMITS } from '../../ts/base/limits.js';
+import type { Watch } from '../../ts/client/key-value.js';
+import { seededTest, seeds } from './seeds.js';
+import { KEYS, ShardedStore } from './shards/store.js';
+
+/** Fills until the store is closed. */
+function listen(watch: Watch<string, string>): string[] {
+  const heard: string[] = [];
+  const run = async (): Promise<void> => {
+    for await (const c of watch)
+      heard.push(c.type === 'put' ? `${c.key}=${c.value.trim()}` : 'key' in c ? `${c.key} gone` : c.type);
+  };
+  run().catch((error) => heard.push(error.code));
+  return heard;
+}
+
+async function cursorOf(store: ShardedStore, watch: Watch<string, string>): Promise<string> {
+  const batches = watch.batches()[Symbol.asyncIterator]();
+  const { value } = await store.wait(batches.next());
+  await batches.return?.();
+  return value.cursor;
+}
+
+for (const seed of seeds(1, 2)) {
+  seededTest(
+    'Story: every change once and in order, through splits, moves and power failures',
+    seed,
+    import.meta.url,
+    async () => {
+      await using store = await ShardedStore.open({ seed, nodes: 3, splits: '' });
+      const watcher = (await store.connect()).as('utf8', 'utf8');
+      const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
+      const live = listen(watcher.watch({ gte: '2', lt: '8', cursor }));
+      let [rounds, goesOn] = [0, true];
+      const writing = (async () => {
+        for (; goesOn; rounds++) await Promise.all([...KEYS.map((key) => store.text.increment(key)), store.later(50)]);
+      })();
+      store.unreliable = true;
+      for (const key of '51937') await store.wait(store.cluster.split(key));
+      store.unreliable = false;
+      await store.crash(1, 2, 3);
+      await store.start(1, 2, 3);
+      const others = [await store.join(), await store.join(), await store.join()];
+      for (const { id } of (await store.query()).shards) await store.wait(store.cluster.move(id, others));
+      goesOn = false;
+      await store.wait(writing);
+      // Those who serve it now have their history from snapshots.
+      const late = listen((await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }));
+      await store.pass(3_000);
+      const story = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
+      for (const heard of [live, late])
+        assert.deepEqual(
+          heard.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
+          story,
+        );
+    },
+  );
+}
+
+test('a large beginning has no gap, though its keys change and its shard splits between the pages', async () => {
+  await using store = await ShardedStore.open({ seed: 3, nodes: 3, splits: '' });
+  const kv = store.text;
+  for (const key of KEYS) for (const sub of 'abcd') await store.wait(kv.put(key + sub, ' '.repeat(50_000)));
+  const batches = kv.watch({ initial: true }).batches()[Symbol.asyncIterator]();
+  const told = new Map<string, string[]>();
+  const splits = [...'8145'];
+  let [round, readies] = [0, 0];
+  while (readies === 0 || KEYS.some((key) => told.get(key)?.at(-1) !== `${round}`)) {
+    for (const { type, key, value } of (await store.wait(batches.next())).value.changes) {
+      if (type === 'put') told.set(key, [...(told.get(key) ?? []), value.trim()]);
+      else assert.deepEqual([type, ++readies, told.size], ['ready', 1, 50]);
+    }
+    if (round === splits.length) continue;
+    await store.wait(store.cluster.split(splits[round++] ?? ''));
+    await store.wait(Promise.all(KEYS.map((key) => kv.increment(key))));
+  }
+  for (const [key, values] of told)
+    assert.ok(key.length === 1 ? '1234'.endsWith(values.join('')) : values.length === 1, `${key}: ${values}`);
+});
+
+test('a watch outlasts the time for which changes are kept; an old cursor is told that it is lost', async () => {
+  await using store = await ShardedStore.open({
+    seed: 4,
+    nodes: 3,
+    splits: '',
+    options: { heartbeatIntervalMs: 1_000, electionTimeoutMs: 5_000 },
+  });
+  const kv = store.text;
+  const cursor = await cursorOf(store, kv.watch({ key: 'k' }));
+  const quiet = listen(kv.watch({ key: 'k' }));
+  for (let ms = 0; ms < 2.2 * LIMITS.historyMs; ms += 5_000) {
+    await store.wait(kv.put('other', ''));
+    store.sim.run(5_000);
+  }
+  await store.wait(kv.put('k', 'v'));
+  const others = [false, true].map((initial) => listen(kv.watch({ key: 'k', cursor, initial })));
+  await store.pass(2_000);
+  assert.deepEqual([quiet, ...others], [['k=v'], ['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']]);
+});
+
+test('a watch ends by its signal, by return, and with its store', async () => {
+  await using store = await ShardedStore.open({ seed: 5, nodes: 3, splits: '5' });
+  const stop = new AbortController();
+  const aborted = listen(store.text.watch({ signal: stop.signal }));
+  const [left, closed] = [1, 2].map(() => store.text.watch()[Symbol.asyncIterator]());
+  const ends = Promise.all([left?.next(), closed?.next()]);
+  await store.pass(100);
+  stop.abort();
+  await store.wait(Promise.resolve(left?.return?.()));
+  await store.wait(store.client.close());
+  assert.deepEqual([aborted, (await ends).map((end) => end?.done)], [['ERAFT_ABORTED'], [true, true]]);
+});
+
+test('a key expires on time while nobody writes, after a split and under another leader; time without one does not count', async () => {
+  await using store = await ShardedStore.open({ seed: 6, nodes: 3, splits: '' });
+  const kv = store.text;
+  await store.wait(kv.put('soon', '', { ttlMs: 20 }));
+  await store.pass(20);
+  assert.equal(await store.wait(kv.has('soon')), false);
+  await store.wait(kv.put('z', '1', { ttlMs: 100_000 }));
+  await store.wait(store.cluster.split('m'));
+  store.sim.run(85_000);
+  await store.crash(1, 2, 3);
+  store.sim.run(60_000);
+  await store.start(1, 2, 3);
+  const heard = listen(kv.watch({ key: 'z', initial: true }));
+  await store.pass(14_000);
+  assert.deepEqual(heard, ['z=1', 'ready']);
+  await store.until(() => heard.includes('z gone'), 'its end', 15_000);
+});

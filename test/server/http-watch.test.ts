@@ -1,0 +1,94 @@
+// /v1/watch and keys that expire, over a real replica, on both fronts, with a client of server-sent events that others wrote.
+import assert from 'node:assert/strict';
+import { on } from 'node:events';
+import { describe, test } from 'node:test';
+import { EventSource } from 'eventsource';
+import { Client } from '../../ts/client/client.js';
+import { TEST_MS, withFolder } from '../embed/folder.js';
+import { FRONTS, http, httpJson } from './fronts.js';
+import { serve, stop, withServed } from './served.js';
+
+/** Nothing waits for this. */
+const PATIENT = { drainMs: 10 * TEST_MS };
+
+function listen(port: number, query: string) {
+  const source = new EventSource(`http://127.0.0.1:${port}/v1/watch?${query}`);
+  const events = on(source, 'message');
+  const heard: string[] = [];
+  return {
+    async next(count: number): Promise<string[]> {
+      while (heard.length < count) {
+        const [{ data }] = (await events.next()).value;
+        for (const { type, key = '', value = '' } of JSON.parse(data)) heard.push(`${type} ${key} ${value}`.trim());
+      }
+      return heard.splice(0, count);
+    },
+    [Symbol.dispose]: () => source.close(),
+  };
+}
+
+for (const kind of FRONTS) {
+  describe(`watches on ${kind}`, { timeout: TEST_MS }, () => {
+    test('go on by Last-Event-ID after a restart, and hold up no server that closes', () =>
+      withFolder(async (dir) => {
+        let served = await serve(kind, dir, PATIENT);
+        try {
+          const { port, address } = served.server;
+          await http(port, '/v1/kv/a1', { method: 'PUT', body: 'x' });
+          await using client = await Client.connect(address);
+          const next = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
+          await client.put('b', '');
+          using events = listen(port, 'prefix=a&initial');
+          assert.deepEqual(await events.next(2), ['put a1 x', 'ready']);
+          await stop(served);
+          served = await serve(kind, dir, PATIENT, port);
+          await http(port, '/v1/kv/a2', { method: 'PUT', body: 'y' });
+          assert.deepEqual(await events.next(1), ['put a2 y']);
+          assert.equal((await next).value.value, 'y');
+        } finally {
+          await stop(served);
+        }
+      }));
+
+    test('see keys expire, in whichever way they were given a time', () =>
+      withServed(kind, async ({ server: { port } }) => {
+        using events = listen(port, 'key=k&initial');
+        await events.next(1);
+        const post = (path: string, body = '') =>
+          httpJson<{ idempotencyKey: string }>(port, path, { method: 'POST', body });
+        const headers = { 'Idempotency-Key': (await post('/v1/sessions')).json.idempotencyKey };
+        for (const write of [
+          () => http(port, '/v1/kv/k?ttlMs=1', { method: 'PUT', body: '1' }),
+          () => http(port, '/v1/kv/k?ttlMs=1', { method: 'PUT', body: '1', headers }),
+          () => post('/v1/kv/k?op=increment&ttlMs=1'),
+          () => post('/v1/transact', '{"ops":[{"put":"k","value":"1","ttlMs":1},{"delete":"x"}]}'),
+          () => post('/v1/kv/k?op=increment').then(() => post('/v1/kv/k?op=touch&ttlMs=1')),
+        ]) {
+          assert.equal((await write()).status, 200);
+          assert.deepEqual(await events.next(2), ['put k 1', 'delete k']);
+        }
+        assert.equal((await post('/v1/kv/k?op=touch&ttlMs=never')).status, 404);
+        assert.equal((await post('/v1/kv/k?op=append&ttlMs=1')).status, 400);
+      }));
+
+    test('refuse what is no cursor, and one of another cluster', () =>
+      withServed(kind, async ({ server: { port } }) => {
+        assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
+        assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
+      }));
+
+    test('of one client may be more than its other requests', () =>
+      withServed(kind, async ({ server }) => {
+        await using client = await Client.connect(server.address, { timeoutMs: TEST_MS });
+        const kv = client.as('utf8', 'utf8');
+        const keys = Array.from({ length: 2_000 }, (_, i) => `k${i}`);
+        const heard = Promise.all(keys.map((key) => kv.watch({ key })[Symbol.asyncIterator]().next()));
+        await kv.put('other', '');
+        await Promise.all(keys.map((key) => kv.put(key, key)));
+        assert.deepEqual(
+          (await heard).map(({ value }) => value.value),
+          keys,
+        );
+      }));
+  });
+}

@@ -1,0 +1,197 @@
+// What services are built with, beside the other calls of each client: watches, keys that expire, and locks.
+//
+// WatchStory     what a watcher hears of a key is what the log says, from some point on; at the end, up to its last word
+// ExpiredUnseen  no read finds a key that had expired by a write that was answered before it
+// OneHolder      nobody gets a lock that another still relies on, and tokens rise
+import { EraftError } from '../../ts/base/errors.js';
+import type { Held } from '../../ts/client/key-value.js';
+import { COMMAND } from '../../ts/proto/command-batch.js';
+import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
+import { Chance } from '../../ts/simulation/chance.js';
+import type { Applied } from './fates.js';
+import type { RunOptions } from './options.js';
+import type { Pace } from './pace.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import { Finding } from './watch.js';
+import type { Store } from './workload.js';
+
+/** Between the keys of the workload, so that splits part them; outside of the ranges that it scans and deletes. */
+const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
+/** In the shard of the key in front of it. */
+const BESIDE = '!';
+const LOCK = 'n~lock';
+const TTL_MS_MAX = 600;
+/** What a lock allows for, of two clocks together. */
+const DRIFT_MAX = 0.05;
+
+export interface ServicesOptions {
+  readonly options: RunOptions;
+  /** What is committed, group after group, each behind the one that it was split from. */
+  readonly log: () => readonly Applied[];
+  readonly trace: Trace;
+  readonly onDefect: (error: unknown) => void;
+}
+
+/** By key, each change as a line. */
+type Stories = Map<string, string>;
+
+export class Services {
+  readonly #o: ServicesOptions;
+  readonly #chance: Chance;
+  readonly #over = new AbortController();
+  #isWriting = true;
+  readonly #stories: Stories[] = [];
+  /** Of the watchers that go on. */
+  readonly #current = new Map<Store, Stories>();
+  /** Revisions: of what was found, and of a write beside it that was answered before. */
+  readonly #reads: { readonly key: string; readonly found: number; readonly after: number }[] = [];
+  #holder: Held | undefined;
+
+  constructor(options: ServicesOptions) {
+    this.#o = options;
+    this.#chance = new Chance(options.options.seed, 'services at work');
+  }
+
+  start(store: Store, clock: ProcessClock): void {
+    if (!this.#o.options.services || !this.#isWriting) return;
+    const think = (ms: number): Promise<void> =>
+      new Promise((resolve) => clock.after(this.#chance.exponential(ms), resolve));
+    const repeat = async (ms: number, goesOn: () => boolean, work: () => Promise<void>): Promise<void> => {
+      for (await think(ms); goesOn(); await think(ms)) await work().catch(excuse);
+    };
+    Promise.all([
+      repeat(
+        300,
+        () => this.#isWriting,
+        () => this.#writeOrRead(store),
+      ),
+      repeat(
+        500,
+        () => this.#isWriting,
+        () => this.#lock(store, () => think(200)),
+      ),
+      repeat(
+        100,
+        () => !this.#over.signal.aborted,
+        () => this.#watch(store, () => think(100)),
+      ),
+    ]).catch(this.#o.onDefect);
+  }
+
+  /** @param isWhole - no shard is lost. @throws Finding (rejects) */
+  async finish(pace: Pace, isWhole: boolean): Promise<void> {
+    if (!this.#o.options.services || !this.#isWriting) return;
+    this.#isWriting = false;
+    for (let round = 0; !this.#judge() && isWhole; round++) {
+      if (round === 60) throw new Finding('Liveness', 'a key does not expire, or a watcher does not hear of a change');
+      await pace.pass(1_000);
+    }
+    this.stop();
+    pace.settle();
+  }
+
+  stop(): void {
+    this.#isWriting = false;
+    this.#over.abort();
+  }
+
+  async #writeOrRead(store: Store): Promise<void> {
+    const c = this.#chance;
+    const key = c.pick(KEYS);
+    const ttlMs = 1 + c.below(TTL_MS_MAX);
+    if (c.chance(0.2)) await store.touch(key, c.chance(0.8) ? ttlMs : null);
+    else if (c.chance(0.6)) await store.put(key, `${c.below(1e6)}`, c.chance(0.8) ? { ttlMs: c.pick([1, ttlMs]) } : {});
+    const { revision: after } = await store.put(key + BESIDE, '');
+    const entry = await store.getEntry(key);
+    if (entry !== undefined) this.#reads.push({ key, found: entry.revision, after });
+  }
+
+  async #lock(store: Store, work: () => Promise<void>): Promise<void> {
+    const ttlMs = this.#chance.pick([300, 1_000, 3_000]);
+    const held = await store.lock(LOCK, { ttlMs, timeoutMs: 5_000, signal: this.#over.signal });
+    const before = this.#holder;
+    this.#holder = held;
+    this.#o.trace.note(`the lock is held with token ${held.token}`);
+    if (before !== undefined && before.token >= held.token)
+      throw new Finding('OneHolder', `token ${held.token} is given out after ${before.token}`);
+    if (before?.lost.aborted === false && this.#o.options.drift <= DRIFT_MAX)
+      throw new Finding('OneHolder', `token ${held.token} is given out while ${before.token} is relied on`);
+    await work();
+    await held.release();
+  }
+
+  /** Now and then it is slow, goes on from its cursor, or ends. */
+  async #watch(store: Store, linger: () => Promise<void>): Promise<void> {
+    const stories: Stories = new Map();
+    this.#stories.push(stories);
+    this.#current.set(store, stories);
+    let cursor: string | undefined;
+    do {
+      for await (const batch of store.watch({ initial: true, cursor, signal: this.#over.signal }).batches()) {
+        for (const change of batch.changes) {
+          if (change.type === 'reset') throw new Finding('WatchStory', 'a watcher has lost its place');
+          if ('key' in change) tell(stories, change.key, change.revision, 'value' in change ? change.value : 'gone');
+        }
+        ({ cursor } = batch);
+        if (this.#chance.chance(0.05)) break;
+        if (this.#chance.chance(0.5)) await linger();
+      }
+    } while (this.#chance.chance(0.8));
+  }
+
+  /** Returns whether all is over: nothing is still to expire, and all who watch have heard so. @throws Finding */
+  #judge(): boolean {
+    const { stories, times, ends, living } = evaluate(this.#o.log());
+    for (const { key, found, after } of this.#reads) {
+      const [time = 0, end = 0] = [times.get(`${key}${BESIDE} ${after}`), ends.get(`${key} ${found}`)];
+      if (end <= time)
+        throw new Finding(
+          'ExpiredUnseen',
+          `${key} of revision ${found} has expired at ${end}, and is read after ${time}`,
+        );
+    }
+    for (const [key, heard] of this.#stories.flatMap((each) => [...each])) {
+      const logged = stories.get(key) ?? '';
+      if (!logged.includes(heard))
+        throw new Finding('WatchStory', `of ${key} a watcher hears\n${heard}\nand the log says\n${logged}`);
+    }
+    const knows = (heard: Stories, key: string): boolean =>
+      heard.has(key) ? (stories.get(key) ?? '').endsWith(heard.get(key) ?? '') : !living.has(key);
+    const isHeard = [...this.#current.values()].every((heard) => KEYS.every((key) => knows(heard, key)));
+    return isHeard && [...living.values()].every(({ end }) => end === Number.POSITIVE_INFINITY);
+  }
+}
+
+function excuse(error: unknown): void {
+  if (!EraftError.is(error) || error.code === 'ERAFT_BAD_REQUEST') throw error;
+}
+
+function tell(stories: Stories, key: string, revision: number, what: string): void {
+  if (KEYS.includes(key)) stories.set(key, `${stories.get(key) ?? ''}(${revision}: ${what})`);
+}
+
+/** What the log says of these keys. `times` and `ends`, by key and revision: when it was put, and the latest end that it ever had. */
+function evaluate(log: readonly Applied[]) {
+  const stories: Stories = new Map();
+  const [times, ends] = [new Map<string, number>(), new Map<string, number>()];
+  const living = new Map<string, { readonly revision: number; readonly end: number }>();
+  for (const { kind, key: bytes, value, number, revision, time } of log) {
+    const key = Buffer.from(bytes).toString();
+    const before = living.get(key);
+    const live = (since: number): void => {
+      const end = number === 0 ? Number.POSITIVE_INFINITY : time + number;
+      living.set(key, { revision: since, end });
+      ends.set(`${key} ${since}`, Math.max(end, ends.get(`${key} ${since}`) ?? 0));
+    };
+    if (kind === COMMAND.put) {
+      times.set(`${key} ${revision}`, time);
+      live(revision);
+      tell(stories, key, revision, Buffer.from(value).toString());
+    } else if (kind === COMMAND.touch && before !== undefined && before.end > time) live(before.revision);
+    else if (kind === COMMAND.expire && before !== undefined && before.end <= time) {
+      living.delete(key);
+      tell(stories, key, revision, 'gone');
+    }
+  }
+  return { stories, times, ends, living };
+}
