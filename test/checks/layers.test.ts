@@ -18,7 +18,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   server: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client'],
   embed: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client', 'server'],
   engine: ['base', 'proto', 'kv', 'client', 'embed'],
-  simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'embed', 'engine'],
+  simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'client', 'embed', 'engine'],
   cli: [
     'base',
     'proto',
@@ -34,7 +34,21 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'index.ts',
   ],
   'client.ts': ['base', 'proto', 'client'],
-  'index.ts': ['base', 'proto', 'raft', 'storage', 'transport', 'host', 'kv', 'client', 'server', 'embed', 'client.ts'],
+  'index.ts': [
+    'base',
+    'proto',
+    'raft',
+    'storage',
+    'transport',
+    'host',
+    'kv',
+    'client',
+    'server',
+    'embed',
+    'engine',
+    'client.ts',
+  ],
+  'simulation.ts': ['simulation'],
 };
 
 const LOADER = 'ts/storage/native.ts';

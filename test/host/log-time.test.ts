@@ -9,8 +9,8 @@ import type { GroupOptions } from '../../ts/host/group-options.js';
 import { Membership } from '../../ts/host/membership.js';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { Buffers } from '../../ts/host/stage.js';
-import type { GroupRecovery } from '../../ts/storage/index.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import type { GroupRecovery } from '../../ts/storage/index.js';
 
 const RECOVERY = {
   term: 3,

@@ -6,9 +6,9 @@ import { SnapshotSender } from '../../ts/host/snapshot-sender.js';
 import { SnapshotTraffic } from '../../ts/host/snapshot-traffic.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodeSnapshotChunk, decodeSnapshotOffer, decodeSnapshotWant } from '../../ts/proto/snapshot-frames.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Network } from '../../ts/transport/network.js';
 import { emptyDisk, MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
-import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 export interface Sent {
   readonly from: number;

@@ -9,10 +9,10 @@ import { SnapshotTraffic } from '../../ts/host/snapshot-traffic.js';
 import { Snapshots } from '../../ts/host/snapshots.js';
 import { Tide } from '../../ts/host/tide.js';
 import type { RaftNode } from '../../ts/raft/index.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import type { Network } from '../../ts/transport/network.js';
 import { diskWithSnapshot, emptyDisk, MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
-import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 class Fixture {
   readonly clock = new ProcessClock(new VirtualTime());

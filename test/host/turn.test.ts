@@ -10,8 +10,8 @@ import { Buffers, Slab, Stage } from '../../ts/host/stage.js';
 import { Tags } from '../../ts/host/tags.js';
 import { Tide } from '../../ts/host/tide.js';
 import { Deadlines, Pending } from '../../ts/kv/pending.js';
-import type { StateMachine } from '../../ts/storage/index.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import type { StateMachine } from '../../ts/storage/index.js';
 
 test('batches of a turn are joined behind room for one header, padded, up to the largest entry', () => {
   const proposals = new Proposals<string>(new Buffers());

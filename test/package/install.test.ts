@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, describe, test } from 'node:test';
@@ -115,6 +115,13 @@ describe('the packages of a release', () => {
     const serve = `console.log((await fetch('http://' + (await store.serve({ listen: '127.0.0.1:0' })).address + '/metrics')).status);`;
     await writeFile(join(folder, 'serve.mjs'), ESM.replace('await store.put', `${serve} await store.put`));
     assert.equal(await node(folder, 'serve.mjs'), `200\n${PRINTED}`);
+  });
+
+  test('simulate a copy of the ledger', async () => {
+    await cp(join(ROOT, 'examples/ledger'), join(folder, 'ledger'), { recursive: true });
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: '1' };
+    const { stdout } = await run(process.execPath, ['ledger/ledger.test.mjs'], { cwd: folder, env });
+    assert.match(stdout, /pass 1$/m);
   });
 
   test('bring the command line', async () => {

@@ -2,15 +2,15 @@
 // do one thing at a time.
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
-import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Chance } from '../../ts/simulation/chance.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
 import { HttpClient } from './http-client.js';
 import { requestOf } from './http-requests.js';
 import type { HistoryRecorder, Output } from './linearizability/history.js';
 import type { RunOptions } from './options.js';
 import { clientAddressOf } from './replica.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 import { Finding } from './watch.js';
 import { type Memory, recordFailure, revisionIn, type Store, type Task, type Workload } from './workload.js';
 

@@ -8,11 +8,11 @@ import type { ConnectionEvents, FrontConnection } from '../../ts/server/front.js
 import { FrameInbox, INBOX_FULL } from '../../ts/server/front-inbox.js';
 import type { Held } from '../../ts/server/held.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
+import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Doors } from './doors.js';
 import { HttpExchange, type HttpPlace, type HttpRequest, type HttpResponse } from './http-exchange.js';
 import { clientAddressOf, type Replica } from './replica.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 import type { Watch } from './watch.js';
 import { Wire, type WireOptions } from './wire.js';
 

@@ -1,7 +1,7 @@
 // Replicas of one cluster in one process and in virtual time, over the engine that ships, stepped, on disks in memory.
 import type { ReplicaNode, ReplicaOptions } from '../../ts/kv/replica.js';
-import { MemoryHub } from '../../ts/transport/memory-network.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import { MemoryHub } from '../../ts/transport/memory-network.js';
 import { Replica, type ReplicaWatch, type Surroundings } from './replica.js';
 
 const MiB = 1024 * 1024;

@@ -1,7 +1,7 @@
 // A client that speaks HTTP as people's programs do: to any replica, and the same write again, under its key, until it is answered.
 import { EraftError } from '../../ts/base/errors.js';
-import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { Chance } from '../../ts/simulation/chance.js';
+import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
 import { isBackup, outputOf, requestOf } from './http-requests.js';

@@ -1,8 +1,8 @@
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { Damage, Weather } from '../../ts/simulation/weather.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { Cluster } from './cluster.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 import { messagesOf, type Watch } from './watch.js';
-import type { Damage, Weather } from '../../ts/simulation/weather.js';
 
 export interface Listeners {
   readonly weather: Weather;

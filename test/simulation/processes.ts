@@ -1,12 +1,12 @@
 // Starts the processes of replicas, and ends them; knows which of their failures were brought about.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Chance } from '../../ts/simulation/chance.js';
+import type { Trace } from '../../ts/simulation/trace.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import { Excuses } from './excuses.js';
 import type { Newcomers } from './members/newcomers.js';
 import type { Replica } from './replica.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 
 /** Until a process that has fallen runs again, about. */
 export const RESTART_MS = 200;

@@ -9,6 +9,8 @@ import type { Pending } from '../../ts/kv/pending.js';
 import { ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
+import { Drive } from '../../ts/simulation/drive.js';
+import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
   limitMemorySessions,
   openStorage,
@@ -18,7 +20,6 @@ import {
   type StorageTuning,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Disk } from './disk.js';
 import { Holdings, type HoldingsWatch } from './holdings.js';
 import { WatchedStorage } from './watched-storage.js';
@@ -51,7 +52,6 @@ export interface ReplicaWatch extends HoldingsWatch {
   log?(replica: Replica, line: string): void;
 }
 
-const TELL_TIME_MS = 100;
 const LINES_KEPT = 200;
 
 export class Replica extends Disk {
@@ -78,9 +78,8 @@ export class Replica extends Disk {
   readonly #in: Surroundings;
   readonly #join: ReplicaOptions['join'];
   #id: number;
-  #working = false;
   #stalled = false;
-  #onProgress: () => void = () => undefined;
+  #drive: Drive | null = null;
 
   /**
    * @param life - how many replicas the cluster has had, this one included
@@ -191,35 +190,18 @@ export class Replica extends Disk {
       records: (slab, start, end) => watch.records?.(slab, start, end),
       busy: () => this.#work(),
     });
-    this.#onProgress = o.onProgress;
-    this.#working = false;
     this.storage = storage;
-    this.#tellTime(storage);
-    this.#work();
+    this.#drive = new Drive(storage, this.#in.time, {
+      isOpen: () => this.storage === storage,
+      isStalled: () => this.stalled,
+      unitMs: () => this.#in.diskMs(this.id) * this.slowness,
+      onProgress: () => this.clock?.poll(o.onProgress),
+    });
     return storage;
   }
 
-  /** Views grow old by it; and a disk that had no space may have some. */
-  #tellTime(storage: Storage): void {
-    if (this.storage !== storage) return;
-    storage.setNow(Math.floor(this.#in.time.now()));
-    this.#work();
-    this.#in.time.at(this.#in.time.now() + TELL_TIME_MS, () => this.#tellTime(storage));
-  }
-
-  /** One unit of work after the other, as long as there is any. */
   #work(): void {
-    const { storage } = this;
-    if (storage === null || this.#working) return;
-    this.#working = true;
-    const { time, diskMs } = this.#in;
-    time.at(time.now() + diskMs(this.id) * this.slowness, () => {
-      if (this.storage !== storage) return;
-      this.#working = false;
-      if (this.stalled || !storage.step()) return;
-      this.clock?.poll(this.#onProgress);
-      this.#work();
-    });
+    this.#drive?.work();
   }
 
   resume(): void {

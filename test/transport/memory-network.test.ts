@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
 import type { NetworkHost } from '../../ts/transport/network.js';
-import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 /** A replica that says its term and notes those that it hears. */
 class Speaker implements NetworkHost {

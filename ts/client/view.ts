@@ -227,6 +227,13 @@ export class View<K, V> implements KeyValue<K, V> {
     });
   }
 
+  /** Counts `key` up, and puts `value` under the key and that number. */
+  protected journal(key: Bytes, value: Bytes, o?: CallOptions): Promise<{ revision: number; value: number }> {
+    return new Promise((resolve, reject) =>
+      this.#write(resolve, reject, INCREMENT, NO_KEYS, [commandOf(COMMAND.journal, 0, key, value, 0)], o),
+    );
+  }
+
   #replace(
     resolve: Resolve,
     reject: Reject,

@@ -5,63 +5,29 @@
 // May import: ts/server, ts/kv, ts/client and below. Start here, then home.ts; shared/folder.ts for several processes.
 import { EventEmitter } from 'node:events';
 import { type Bytes, byteLength, copyBytes, demandBytes, type OwnBytes } from '../base/bytes.js';
-import { safeLogger } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
 import { LIMITS } from '../base/limits.js';
-import { type Logger, SILENT } from '../base/logger.js';
+import { SILENT } from '../base/logger.js';
 import type { E, Encoding, KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { flagOf } from '../client/options.js';
 import { closedError } from '../client/view.js';
-import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
 import type { MetricsSnapshot } from '../kv/metrics.js';
-import { type Newcomer, ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
+import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
 import type { ReplicaRole } from '../kv/status.js';
-import { STORAGE_DEFAULTS } from '../storage/index.js';
 import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
 import { type Home, ownHome } from './home.js';
-import { askToJoin } from './joining.js';
 import { keepingAlive } from './keep-alive.js';
+import { checkOptions, type NodeOptions, replicaOptionsOf } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
 import { SHARED_STORAGE, SharedFolder } from './shared/folder.js';
 
-export interface StoreOptions {
-  /** The data folder; made when it does not exist. One store has it open at a time, across processes and threads, unless it is `shared`. */
-  readonly dir: string;
+export interface StoreOptions extends NodeOptions {
   /**
    * Several processes or threads of one machine open this folder, all with the same options. One of them holds it and serves the others;
    * when it ends, another one takes over. Default false.
    */
   readonly shared?: boolean | undefined;
-  /** Reject with ERAFT_DATA_MISSING when `dir` holds no store, instead of making a new one there. Default false. */
-  readonly mustExist?: boolean | undefined;
-  /** This replica, one of `peers`. Not needed by a store alone. */
-  readonly id?: number | undefined;
-  /** Every replica of the cluster, this one included: id to `host:port`. Absent: a store alone. */
-  readonly peers?: Readonly<Record<number, string>> | undefined;
-  /**
-   * Join a running cluster: where clients reach it, `host:port,…`. Used as long as `dir` is empty; instead of `id` and `peers`. Needs
-   * `listen`.
-   */
-  readonly join?: string | readonly string[] | undefined;
-  /** Where to listen for the other replicas, `host:port`; default `peers[id]`. With it, others can join a store alone. */
-  readonly listen?: string | undefined;
-  /** Where clients reach this replica, told to others. Default: where `serve` listens. */
-  readonly advertise?: string | undefined;
-  /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
-  readonly labels?: ReplicaOptions['labels'];
-  /** Tells clusters with the same ids apart; default 'eraft'. Must never change. */
-  readonly clusterName?: string | undefined;
-  /** Of calls that name none. Default 5,000. */
-  readonly timeoutMs?: number | undefined;
-  /** Default: silent. */
-  readonly logger?: Logger | undefined;
-  /** Cache, memtable, compression and sizes of the log: docs/configuration.md. */
-  readonly storage?: ReplicaOptions['storage'];
-  readonly limits?: ReplicaOptions['limits'];
-  readonly electionTimeoutMs?: number | undefined;
-  readonly heartbeatIntervalMs?: number | undefined;
 }
 
 /** What a store tells. There is no `error` event: nothing that a store meets ends the process. */
@@ -118,20 +84,9 @@ export class Store extends LinkedKeyValue {
    *   ERAFT_CONFIG, ERAFT_PORT_IN_USE
    */
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
-    const { timeoutMs, listen, advertise, shared = false, join: endpoints, ...rest } = checked(options);
-    const alone = Object.keys(options.peers ?? {}).length === 0 && listen === undefined;
-    const join = endpoints === undefined ? undefined : (newcomer: Newcomer) => askToJoin(endpoints, newcomer);
-    // An idle store alone must not keep the process running; a replica has peers to answer.
-    const logger = rest.logger && safeLogger(rest.logger);
-    const replica = {
-      ...rest,
-      ...environment,
-      join,
-      logger,
-      peerListen: listen,
-      clientAddress: advertise,
-      keepAlive: !alone,
-    };
+    const { shared = false, ...rest } = checked(options);
+    const replica = { ...replicaOptionsOf(rest), ...environment };
+    const [{ timeoutMs, advertise }, { logger }] = [rest, replica];
     const opening: Promise<Home> = shared
       ? SharedFolder.open(replica, timeoutMs)
       : ReplicaNode.open(replica).then(ownHome);
@@ -277,53 +232,14 @@ export class Store extends LinkedKeyValue {
   }
 }
 
-const NAMES = {
-  dir: true,
-  shared: true,
-  mustExist: true,
-  id: true,
-  peers: true,
-  join: true,
-  listen: true,
-  advertise: true,
-  labels: true,
-  clusterName: true,
-  timeoutMs: true,
-  logger: true,
-  storage: true,
-  limits: true,
-  electionTimeoutMs: true,
-  heartbeatIntervalMs: true,
-} satisfies Record<keyof StoreOptions, true>;
-
-const KNOWN = {
-  '': Object.keys(NAMES),
-  storage: Object.keys(STORAGE_DEFAULTS),
-  limits: Object.keys(REPLICA_LIMITS),
-};
-
 /** @throws TypeError: what a typed caller cannot get wrong; EraftError ERAFT_CONFIG */
 function checked(options: StoreOptions): StoreOptions {
-  if (typeof options !== 'object' || options === null)
-    throw new TypeError('Store.open needs an object with the data folder: { dir: "./data" }');
-  if (typeof options.dir !== 'string' || options.dir === '')
-    throw new TypeError('dir must be the path of the data folder');
-  demandKnownOptions('Store.open', options, '', KNOWN);
-  demandKnownOptions('Store.open', options.storage, 'storage', KNOWN);
-  demandKnownOptions('Store.open', options.limits, 'limits', KNOWN);
-  if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
-    const why =
-      options.peers === undefined ? 'listen is needed: the others have to reach this replica' : 'peers is not needed';
-    throw new EraftError('ERAFT_CONFIG', `${why} when it joins a cluster`);
-  }
+  checkOptions('Store.open', options, ['shared']);
   const shared = flagOf(options.shared, 'shared');
   if (shared && options.join !== undefined) {
     const advice = 'Join once without shared; from then on open the folder with listen and shared, without join';
     throw new EraftError('ERAFT_CONFIG', `with shared, each process would join as a replica of its own. ${advice}`);
   }
   const storage = shared ? { ...SHARED_STORAGE, ...options.storage } : options.storage;
-  const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = storage ?? {};
-  const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
-  checkLogSizes(segmentBytes, maxLogBytes);
   return { ...options, storage };
 }

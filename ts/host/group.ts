@@ -56,6 +56,8 @@ export class Group<W> implements AppendSource {
   readonly #inbound: Inbound;
   readonly #hardState = new Float64Array(4);
   readonly #confs: ConfRecords;
+  /** Needs each entry as soon as it is committed, as do its likes on the other replicas. Told in each turn what is applied. */
+  reader: ((applied: number) => void) | null = null;
   readonly #commitNews: CommitNews;
   #listener: GroupListener<W> | null = null;
   #ticket = 0; // of the last write
@@ -308,7 +310,8 @@ export class Group<W> implements AppendSource {
     const { applied } = this.applier;
     const isNewLeader =
       this.node.role === 'leader' && applied < this.#own.blank.index && this.#own.blank.index <= ready.applyUpTo;
-    if (isNewLeader || this.splits.isAwaited(applied, ready.applyUpTo)) {
+    const isRead = this.reader !== null && applied < ready.applyUpTo;
+    if (isRead || isNewLeader || this.splits.isAwaited(applied, ready.applyUpTo)) {
       this.applier.demand();
       this.#commitNews.hurry();
     }

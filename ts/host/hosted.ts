@@ -181,6 +181,7 @@ export class Hosted<W> {
     const { applier, node } = this.group;
     if (applier.run(this.#wantsResults)) node.onApplied(applier.applied);
     this.#listener?.onApplied();
+    this.group.reader?.(applier.applied);
   }
 
   /** See `isUnfit` in disk-health.ts. */

@@ -3,8 +3,10 @@ import { EraftError } from '../base/errors.js';
 import { type Build, type BuildInfo, infoOf, whyNotIn } from '../base/feature-level.js';
 import { drawId } from '../host/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
+import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
+import { KIND_NAMES, kindOf } from './founders.js';
 
 /** Who wants to belong to a cluster. */
 export interface Newcomer extends BuildInfo {
@@ -14,6 +16,7 @@ export interface Newcomer extends BuildInfo {
   readonly address: string;
   /** It was told its id before. */
   readonly again?: boolean;
+  readonly kind?: ClusterKind;
 }
 
 /** What the cluster says to it. */
@@ -108,7 +111,7 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
   }
   let storage: Storage;
   try {
-    storage = await open({ replica: 0, founders: '', mustExist: true });
+    storage = await openAsItIs(folder);
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
     const uid = drawId(random);
@@ -124,14 +127,25 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
 }
 
 /** Once members have changed, folders know who they are: options may name the members of now, or none. @param mismatch - of other options */
-async function openMember({ id, peers, open }: Omit<Folder, 'join'>, mismatch: unknown): Promise<Storage> {
+async function openMember(folder: Omit<Folder, 'join'>, mismatch: unknown): Promise<Storage> {
   if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
-  const storage = await open({ replica: 0, founders: '', mustExist: true });
+  const { id, peers } = folder;
+  const storage = await openAsItIs(folder);
   const { replica } = storage.identity;
   const isMeant = id === replica || (id === 1 && peers === 0); // nobody has to say who a replica alone is
   if (isMeant && storage.groups().some(({ conf }) => hasChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
+}
+
+/** Whichever replica of whichever cluster the folder holds, if that is of the right kind. */
+async function openAsItIs({ open, founders }: Omit<Folder, 'join'>): Promise<Storage> {
+  const storage = await open({ replica: 0, founders: '', mustExist: true });
+  const [found, wanted] = [kindOf(storage.identity.founders), kindOf(founders)];
+  if (found === wanted) return storage;
+  await storage.close();
+  const why = `it belongs to ${KIND_NAMES[found]}, not to ${KIND_NAMES[wanted]}`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open this data folder: ${why}. Use another folder`);
 }
 
 function hasChanged(conf: Uint8Array | undefined): boolean {

@@ -9,6 +9,7 @@ import {
 } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
+import { KIND_NAMES, kindOf } from './founders.js';
 import type { Pending } from './pending.js';
 import type { PlacementDesk } from './placement-desk.js';
 
@@ -46,6 +47,12 @@ export class MemberDesk {
       this.#context.clock.endOfTurn(() => this.#reply(pending, host.membership.conf));
       return true;
     }
+    const kind = kindOf(this.#founders);
+    if (request.what === 'join' && (request.kind ?? 'store') !== kind)
+      throw new EraftError(
+        'ERAFT_WRONG_CLUSTER',
+        `cannot join: that cluster runs ${KIND_NAMES[kind]}. Correct the address`,
+      );
     if (request.what === 'join' && host.membership.addressOf(host.membership.id) === '') {
       const why = `no other replica can reach replica ${host.membership.id}, since it was started without --peer-listen (listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `nobody can join: ${why}. Start it again with that first`);

@@ -7,6 +7,7 @@ import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
 import { BUILD } from '../base/version.js';
 import { checkHostOptions, HOST_TIMES, type HostTimes, REPLICA_LIMITS, type ReplicaLimits } from '../host/options.js';
+import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { openStorage, type Storage, type StorageOptions, type StorageTuning } from '../storage/index.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
@@ -42,6 +43,8 @@ export interface ReplicaOptions {
   readonly join?: ((newcomer: Newcomer) => Promise<Joined>) | undefined;
   /** Tells clusters with the same ids apart; default 'eraft'. Must never change. */
   readonly clusterName?: string | undefined;
+  /** Folders and replicas of another kind are refused. Default 'store'. */
+  readonly kind?: ClusterKind | undefined;
   /** Where to listen for peers; default `peers[id]`. */
   readonly peerListen?: string | undefined;
   /** Where clients reach this replica; told to them, and to the peers. */
@@ -87,7 +90,7 @@ export interface Settings {
 export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () => void): Folder {
   const { id, founders, peers, listen: address, random, build } = settings;
   const open = o.environment?.openStorage ?? openStorage;
-  const { join, mustExist } = o;
+  const { join, mustExist, kind } = o;
   const options = {
     ...o.storage,
     dir: o.dir,
@@ -99,7 +102,7 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
     id,
     founders,
     mustExist,
-    join,
+    join: join && kind ? (newcomer) => join({ ...newcomer, kind }) : join,
     address,
     peers: Math.max(0, peers.size - 1),
     random,
@@ -133,7 +136,7 @@ export function checked(o: ReplicaOptions): Settings {
     if (listen === '') return new NoNetwork();
     return new TcpNetwork({ ...tcp, id: own, queueBytesMax: limits.peerQueueBytesMax });
   };
-  const founders = foundersOf(o.clusterName ?? 'eraft', alone ? [id] : [...peers.keys()]);
+  const founders = foundersOf(o.clusterName ?? 'eraft', alone ? [id] : [...peers.keys()], o.kind);
   const build = o.environment?.build ?? BUILD;
   const { clientAddress = '', labels = {} } = o;
   checkLabels(labels);

@@ -172,6 +172,15 @@ export class ReplicaNode {
     });
   }
 
+  /** Has the first group apply at once what is committed, and calls `onApplied`, within the turn, when stale reads see more. */
+  readAlong(onApplied: () => void): void {
+    let told = -1;
+    this.#host.group.reader = (applied) => {
+      if (applied !== told) onApplied();
+      told = applied;
+    };
+  }
+
   metrics(): MetricsSnapshot {
     const { records, groups } = this.#host;
     const { node, applier } = this.#host.group;

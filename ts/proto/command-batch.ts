@@ -34,6 +34,7 @@ export const COMMAND = {
   valueIs: 17,
   exists: 18,
   absent: 19,
+  journal: 32,
 } as const;
 
 export const COMMAND_FLAG = { previous: 1, fromEnd: 2 } as const;

@@ -7,6 +7,9 @@ import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { malformed } from './table.js';
 
+/** What a cluster replicates: keys and values, or a state machine of its user. */
+export type ClusterKind = 'store' | 'engine';
+
 /** What somebody asks of the members of a group. Each may be asked again: what is so already is done. */
 export type Change =
   /** A replica with this data folder and version of eraft is to belong to it; it listens for others at `address`. */
@@ -16,6 +19,8 @@ export type Change =
       readonly address: string;
       /** It was told its id before: if it is not known any more, it does not get another one. */
       readonly again?: boolean;
+      /** Of the cluster that it expects. Default 'store'. */
+      readonly kind?: ClusterKind;
     } & BuildInfo)
   | { readonly what: 'remove'; readonly id: number }
   /** `by` takes the place of `id`. */
@@ -84,6 +89,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
       return {
         what: 'join',
         again: asked.again === true,
+        ...(asked.kind === 'engine' ? { kind: 'engine' } : {}),
         uid: text(asked.uid, /^[0-9a-f]{16}$/),
         address: text(asked.address, ADDRESS),
         version: text(asked.version, VERSION),

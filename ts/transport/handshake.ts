@@ -59,7 +59,7 @@ export function judgeHello(own: OwnView, theirs: PeerHello, dialled: ReplicaId |
 function judgeCluster(own: OwnView, { replica, founders, cluster }: PeerHello): Refusal | null {
   const told = 'this replica belongs to another cluster';
   if (founders !== own.founders) {
-    const why = `replica ${replica} is of a cluster with another name or other members, or made of another backup`;
+    const why = `replica ${replica} is of a cluster with another name or other members, or made of another backup, or of another kind`;
     return no('ERAFT_WRONG_CLUSTER', why, told);
   }
   if (cluster === own.cluster || cluster === '' || own.cluster === '') return null;

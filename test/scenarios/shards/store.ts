@@ -7,14 +7,14 @@ import { Client, type ClientOptions } from '../../../ts/client/client.js';
 import type { Configuration } from '../../../ts/client/placement.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
 import { SERVER_LIMITS } from '../../../ts/server/limits.js';
-import { type Fate, isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { Trace } from '../../../ts/simulation/trace.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { type Fate, isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { joinBy } from '../../kv/members.js';
 import { until } from '../../kv/shards.js';
 import { Simulation } from '../../kv/simulation.js';
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/replica.js';
-import { Trace } from '../../../ts/simulation/trace.js';
 import type { Store } from '../../simulation/workload.js';
 
 export interface ShardedOptions {

@@ -1,11 +1,11 @@
-import type { Atlas } from '../atlas.js';
 import type { Chance } from '../../../ts/simulation/chance.js';
+import type { Weather } from '../../../ts/simulation/weather.js';
+import type { Atlas } from '../atlas.js';
 import type { ClientNetwork } from '../client-network.js';
 import type { Cluster } from '../cluster.js';
 import type { Trouble } from '../excuses.js';
 import type { RunOptions } from '../options.js';
 import type { Replica } from '../replica.js';
-import type { Weather } from '../../../ts/simulation/weather.js';
 
 /** What faults play on. */
 export interface Stage {

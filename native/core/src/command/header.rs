@@ -44,6 +44,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     // The bounds of a range may be the successor of the longest key.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
+        kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
     if header.key_length > key_max {
@@ -93,6 +94,8 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
         }
         kind::DELETE_RANGE => Ok(()),
         kind::PUT..=kind::INCREMENT => check_operation(header),
+        kind::JOURNAL if header.number != 0 => malformed("a number without use"),
+        kind::JOURNAL => demand_key(header),
         kind::TOUCH => {
             demand_key(header)?;
             demand_ttl(header, 0)?;

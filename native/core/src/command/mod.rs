@@ -41,6 +41,7 @@ pub mod kind {
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
     pub const ABSENT: u8 = 19;
+    pub const JOURNAL: u8 = 32;
 }
 
 /// The bits of `CommandHeader.flags`.

@@ -64,7 +64,8 @@ pub fn recover_folder(
             founders: Some(restored_founders(identity.founders, identity.backup)),
             ..options
         };
-        let origin = options.drawn();
+        let mut origin: [u8; 16] = options.drawn();
+        origin[..8].fill(0); // the first half of the founders stays: it tells what kind of cluster this is
         begin_cluster(options, origin, |store| {
             let whole = store.successor();
             for shard in &mut shards(core, snapshots)? {

@@ -27,6 +27,8 @@ extern crate alloc;
 /// Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, transact, register,
 /// touch, expire, keep, revisionIs, exists and absent.
 /// increment: value = nothing, or a time to live in ms for a key that has none, u64.
+/// journal (kind 32): increments the key by 1, with that result, and puts the value under the key followed by its new number, u64
+///          big-endian. Status 3 if a shard begins among such keys.
 /// expire: deletes the key if its time is over. Without a key it does nothing, and its record tells the time.
 /// keep: the group of this key keeps a history of its changes for the next minutes.
 /// lock, renew, unlock: value = 16 bytes that name the request; in lock the holder's value follows.

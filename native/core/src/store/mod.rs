@@ -7,6 +7,7 @@
 //! │   ├── current                            what a key holds by now
 //! │   ├── expiry, locks                      what lasts for a time
 //! │   ├── recording                          what goes into the history
+//! │   ├── journal                            numbered values
 //! │   ├── work                               what a record may cost
 //! │   └── rows, answers                      results
 //! ├── open_burst   what is evaluated and not yet handed to be written
@@ -58,6 +59,7 @@ mod flush;
 mod fronts;
 mod history;
 mod inspect;
+mod journal;
 mod keys;
 mod locks;
 mod log_base;

@@ -1,0 +1,44 @@
+// One replica of the ledger, behind HTTP. README.md shows how to start three.
+import { createServer } from 'node:http';
+import { parseArgs } from 'node:util';
+import { Replica } from 'eraft';
+import { Ledger } from './ledger.mjs';
+
+const { values: flags } = parseArgs({
+  options: {
+    id: { type: 'string', default: '1' },
+    peers: { type: 'string' }, // host:port of replica 1, 2, 3, with commas between; none: a single replica
+    port: { type: 'string', default: '8080' },
+    dir: { type: 'string' },
+  },
+});
+
+const replica = await Replica.open({
+  stateMachine: new Ledger(),
+  dir: flags.dir ?? `./ledger-${flags.id}`,
+  id: Number(flags.id),
+  peers: Object.fromEntries(flags.peers?.split(',').map((address, i) => [i + 1, address]) ?? []),
+});
+replica.on('failed', (error) => {
+  throw error;
+});
+
+async function answer({ method, url }) {
+  const { account, from, to, cents } = Object.fromEntries(new URL(url, 'http://ledger').searchParams);
+  if (method !== 'POST') return [200, { balance: await replica.query(account) }];
+  const result = await replica.propose(JSON.stringify({ from, to, cents: Number(cents) }));
+  return [result.ok ? 200 : 409, result];
+}
+
+const server = createServer(async (request, response) => {
+  // `outcome` tells the caller whether the money may have moved.
+  const [status, body] = await answer(request).catch(({ code, outcome }) => [503, { code, outcome }]);
+  response.writeHead(status, { 'content-type': 'application/json' }).end(`${JSON.stringify(body)}\n`);
+});
+
+await replica.ready();
+server.listen(Number(flags.port), '127.0.0.1', () =>
+  process.stdout.write(`http://127.0.0.1:${server.address().port}\n`),
+);
+
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => server.close(() => replica.close()));

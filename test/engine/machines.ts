@@ -1,0 +1,64 @@
+import { crc32 } from 'node:zlib';
+import type { StateMachine } from '../../ts/index.js';
+
+export const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
+
+/** Keeps every command. Its result is its place. */
+export class List implements StateMachine<number, unknown, string[]> {
+  items: string[] = [];
+  applied = 0;
+  restores = 0;
+
+  apply(commands: readonly Uint8Array[]): number[] {
+    this.applied += commands.length;
+    return commands.map((command) => this.items.push(textOf(command)) - 1);
+  }
+
+  query(): string[] {
+    return [...this.items];
+  }
+
+  snapshot(): Iterable<string> | AsyncIterable<string> {
+    return this.items;
+  }
+
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    this.restores += 1;
+    this.items = [];
+    for await (const piece of pieces) this.items.push(textOf(piece));
+  }
+}
+
+/** A checksum of all commands, in their order. */
+export class Checksum implements StateMachine<number, unknown, number> {
+  sum = 0;
+
+  apply(commands: readonly Uint8Array[]): number[] {
+    return commands.map((command) => {
+      this.sum = crc32(command, this.sum);
+      return this.sum;
+    });
+  }
+
+  query(): number {
+    return this.sum;
+  }
+
+  /** Of several chunks in a simulation. */
+  *snapshot(): Iterable<string> {
+    yield String(this.sum).padEnd(3_000);
+  }
+
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    for await (const piece of pieces) this.sum = Number(textOf(piece));
+  }
+}
+
+/** A promise, and how to resolve it. */
+export function gate(): { opened: Promise<void>; open: () => void } {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return { opened, open };
+}

@@ -1,0 +1,88 @@
+// Replicas in processes of their own, which are killed; the ledger of examples/ among them.
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import { ROOT } from '../checks/sources.js';
+import { Place, threePeers } from './place.js';
+
+const LEDGER = join(ROOT, 'examples/ledger');
+const IDS = [1, 2, 3];
+
+/** Node programs, by the id of their replica. */
+class Programs implements AsyncDisposable {
+  readonly lines: string[] = [];
+  readonly #stops = new Map<number, (signal: NodeJS.Signals) => Promise<unknown[]>>();
+
+  /** Resolves with its n-th line. */
+  start(id: number, n: number, ...args: string[]): Promise<string> {
+    const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
+    const closed = once(child, 'close');
+    this.#stops.set(id, (signal) => {
+      child.kill(signal);
+      return closed;
+    });
+    return new Promise((resolve, reject) => {
+      let count = 0;
+      void closed.then(() => reject(new Error(`replica ${id} has ended`)));
+      createInterface({ input: child.stdout }).on('line', (line) => {
+        this.lines.push(line);
+        if (++count === n) resolve(line);
+      });
+    });
+  }
+
+  stop(ids: readonly number[], signal: NodeJS.Signals = 'SIGKILL'): Promise<unknown[]> {
+    return Promise.all(ids.map((id) => this.#stops.get(id)?.(signal)));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.stop(IDS);
+  }
+}
+
+test('killed under load, one by one and all at once, they lose nothing and apply nothing twice', async () => {
+  await using place = new Place();
+  await using programs = new Programs();
+  const peers = await threePeers();
+  const child = join(import.meta.dirname, 'child.js');
+  for (const ids of [IDS, [1], [2], [3], IDS]) {
+    await programs.stop(ids);
+    await Promise.all(
+      ids.map((id) => programs.start(id, 300, child, JSON.stringify({ id, peers, dir: place.dir(id) }))),
+    );
+  }
+  await programs.stop(IDS);
+  const replicas = await Promise.all(IDS.map((id) => place.open(id, { id, peers })));
+  const [items = [], ...others] = await Promise.all(replicas.map((replica) => replica.query(null)));
+  assert.deepEqual(others, [items, items]);
+  assert.equal(new Set(items).size, items.length);
+  for (const [at, command] of programs.lines.map((line) => line.split(' '))) assert.equal(items[Number(at)], command);
+});
+
+test('the ledger does what its README says, and outlives a replica', async () => {
+  await using place = new Place();
+  await using programs = new Programs();
+  const args = [join(LEDGER, 'main.mjs'), '--port=0', `--peers=${Object.values(await threePeers())}`];
+  const start = (id: number) => programs.start(id, 1, ...args, `--id=${id}`, `--dir=${place.dir(id)}`);
+  const ask = async (url: string, method = 'POST') => (await fetch(url, { method })).json();
+  const [one, two, three] = await Promise.all(IDS.map(start));
+  assert.deepEqual(await ask(`${one}?to=ada&cents=100`), { ok: true, balance: 100 });
+  await programs.stop([1]);
+  assert.deepEqual(await ask(`${two}?from=ada&to=bob&cents=30`), { ok: true, balance: 70 });
+  assert.deepEqual(await ask(`${three}?from=ada&to=bob&cents=71`), { ok: false, why: 'not enough money' });
+  assert.deepEqual(await ask(`${await start(1)}?account=bob`, 'GET'), { balance: 30 });
+  assert.deepEqual(await programs.stop([2], 'SIGTERM'), [[0, null]]);
+});
+
+test('the ledger passes its own simulation', async () => {
+  const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: undefined };
+  const { stdout } = await promisify(execFile)(process.execPath, ['--test', '--test-reporter=tap'], {
+    cwd: LEDGER,
+    env,
+  });
+  assert.match(stdout, /^# pass 3$/m);
+});

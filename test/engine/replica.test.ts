@@ -1,0 +1,119 @@
+// `Replica` as its users meet it: real folders and sockets.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COMMAND_BYTES_MAX } from '../../ts/engine/batch.js';
+import { type EraftError, Replica, Store } from '../../ts/index.js';
+import { List, textOf } from './machines.js';
+import { address, Place, QUICK } from './place.js';
+
+const STALE = { consistency: 'stale' } as const;
+
+class Fragile extends List {
+  override apply(commands: readonly Uint8Array[]): number[] {
+    const results = super.apply(commands);
+    if (commands.map(textOf).includes('poison')) throw new Error('ouch');
+    return results;
+  }
+}
+
+test('commands keep their order, close waits for them, and the state comes back from snapshot and journal', async () => {
+  await using place = new Place();
+  const replica = await place.open('a');
+  const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
+  const results = items.map((item, i) => replica.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
+  assert.deepEqual(await Promise.all(results), [...items.keys()]);
+  await replica.snapshot();
+  const bytes = Buffer.from('last');
+  const last = replica.propose(bytes);
+  bytes.fill(0);
+  await replica.close();
+  assert.equal(await last, items.length);
+  await assert.rejects(replica.propose('late'), { code: 'ERAFT_CLOSED', outcome: 'not-applied' });
+
+  const stateMachine = new List();
+  const again = await place.open('a', { stateMachine });
+  assert.deepEqual(await again.query(null), [...items, 'last']);
+  assert.deepEqual([stateMachine.restores, stateMachine.applied], [1, 1]);
+});
+
+test('what is refused changes nothing, and disturbs no other call', async () => {
+  await using place = new Place();
+  const stateMachine = new List();
+  const replica = await place.open('a', { stateMachine });
+  await Promise.all([
+    replica.propose('a'),
+    assert.rejects(replica.propose(7 as never), TypeError),
+    assert.rejects(replica.propose(new Uint8Array(COMMAND_BYTES_MAX + 1)), { code: 'ERAFT_VALUE_TOO_LARGE' }),
+    assert.rejects(replica.propose('no', { signal: AbortSignal.abort() }), { outcome: 'not-applied' }),
+    replica.propose('b'),
+  ]);
+  assert.deepEqual(await replica.query(null, STALE), ['a', 'b']);
+  stateMachine.query = () => assert.fail('no such thing');
+  await assert.rejects(replica.query(null), /no such thing/);
+  assert.equal(await replica.propose('c'), 2);
+  await assert.rejects(place.open('b', { stateMachine }), /opened before/);
+  await assert.rejects(place.open('b', { stateMachine: List as never }), /must be an object with/);
+  await assert.rejects(place.open('b', { snapshotAfterByte: 1 } as never), /Did you mean 'snapshotAfterBytes'/);
+});
+
+test('a leader whose apply throws stops and says so; the others go on, and it comes back when it is corrected', async () => {
+  await using place = new Place();
+  const { one, two, peers } = await place.trio({ 1: new Fragile() });
+  const failed = new Promise<EraftError>((resolve) => one.once('failed', resolve));
+  await assert.rejects(one.propose('poison'), { code: 'ERAFT_FAILED', outcome: 'unknown', message: /ouch/ });
+  assert.equal(((await failed).cause as EraftError).code, 'ERAFT_CANNOT_APPLY');
+  await assert.rejects(one.query(null, STALE), { code: 'ERAFT_FAILED' });
+  assert.equal(await two.propose('more'), 1);
+  await one.close();
+  const uncorrected = place.open(1, { id: 1, peers, stateMachine: new Fragile() });
+  await assert.rejects(
+    uncorrected.then((replica) => replica.ready().finally(() => replica.close())),
+    /ouch/,
+  );
+  assert.deepEqual(await (await place.open(1, { id: 1, peers })).query(null), ['poison', 'more']);
+});
+
+test('a newcomer gets the state, takes a place and leads; a survivor begins anew', async () => {
+  await using place = new Place();
+  const { one, two, three, peers } = await place.trio();
+  for (const replica of [one, two, three]) {
+    await replica.propose(`from ${replica.id}`);
+    await replica.snapshot();
+  }
+  const listen = await address();
+  const four = await place.open(4, { listen, join: peers[2] });
+  await four.ready();
+  assert.deepEqual(await four.query(null, STALE), ['from 1', 'from 2', 'from 3']);
+  await two.cluster.replace(1, four.id);
+  await two.cluster.lead(four.id);
+  const nodes = await four.cluster.remove(3);
+  assert.deepEqual(
+    nodes.map(({ id, leader }) => `${id} ${leader}`),
+    ['2 false', '4 true'],
+  );
+  assert.equal(await two.propose('more'), 3);
+
+  await Promise.all([one, two, three, four].map((replica) => replica.close()));
+  await Replica.recover({ dir: place.dir(4), confirm: () => true });
+  assert.equal(await (await place.open(4, { listen })).propose('alone'), 4);
+});
+
+test('a store and an engine take neither folders nor members of each other', async () => {
+  await using place = new Place();
+  const [ofStore, ofEngine, listen] = [await address(), await address(), await address()];
+  const openStore = (name: string, more = {}) => Store.open({ dir: place.dir(name), ...QUICK, ...more });
+  await using store = await openStore('store', { listen: ofStore });
+  const engine = await place.open('engine', { listen: ofEngine });
+  await Promise.all([
+    assert.rejects(place.open('x', { listen, join: ofStore }), { code: 'ERAFT_WRONG_CLUSTER', message: /key-value/ }),
+    assert.rejects(openStore('y', { listen, join: ofEngine }), { code: 'ERAFT_WRONG_CLUSTER' }),
+  ]);
+  for (const each of [store, engine]) {
+    assert.equal((await each.cluster.nodes()).length, 1);
+    await each.close();
+  }
+  for (const more of [{}, { listen, join: ofStore }]) {
+    await assert.rejects(place.open('store', more), { code: 'ERAFT_DATA_MISMATCH', message: /belongs to a key-value/ });
+    await assert.rejects(openStore('engine', more), { code: 'ERAFT_DATA_MISMATCH', message: /belongs to a program/ });
+  }
+});

@@ -1,0 +1,120 @@
+// Snapshots of a user's machine while other things happen.
+import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { LocalLink } from '../../ts/client/local-link.js';
+import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
+import { Rows } from '../../ts/engine/rows.js';
+import { ReplicaNode } from '../../ts/kv/replica.js';
+import { gate, List } from './machines.js';
+import { Place, QUICK } from './place.js';
+
+/** Its snapshots wait until they are let go. */
+class Slow extends List {
+  readonly begun = gate();
+  readonly go = gate();
+  concurrentSnapshot = false;
+
+  override snapshot(): AsyncIterable<string> {
+    this.begun.open();
+    return this.#later(this.concurrentSnapshot ? [...this.items] : this.items);
+  }
+
+  async *#later(items: string[]): AsyncGenerator<string> {
+    await this.go.opened;
+    yield* items;
+  }
+}
+
+test('pieces come back as they were, however they are cut', async () => {
+  const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
+    assert.deepEqual(await Readable.from(piecesOf(chunksOf(pieces, size))).toArray(), pieces),
+  );
+  await fc.assert(property);
+});
+
+test('commands go on beside a concurrent snapshot, and are not in it', async () => {
+  await using place = new Place();
+  const slow = Object.assign(new Slow(), { concurrentSnapshot: true });
+  const replica = await place.open('a', { stateMachine: slow });
+  await replica.propose('before');
+  const made = replica.snapshot();
+  await slow.begun.opened;
+  await replica.propose('during');
+  slow.go.open();
+  await made;
+  await replica.close();
+  assert.deepEqual(await (await place.open('a')).query(null), ['before', 'during']);
+});
+
+test('a snapshot that others have overtaken does not count, and its replica catches up', async () => {
+  await using place = new Place();
+  const slow = new Slow();
+  const { one, two } = await place.trio({ 2: slow });
+  await two.propose('a');
+  const overtaken = assert.rejects(two.snapshot(), { code: 'ERAFT_SNAPSHOT_LOST' });
+  await slow.begun.opened;
+  for (const item of 'bcde') {
+    await one.propose(item);
+    await one.snapshot();
+  }
+  await assert.rejects(two.query(null, { timeoutMs: 100 }), { retryable: true });
+  assert.deepEqual(await two.query(null, { consistency: 'stale' }), ['a']);
+  slow.go.open();
+  await overtaken;
+  assert.deepEqual(await two.query(null), [...'abcde']);
+});
+
+test('a snapshot that throws half-way is told, and loses nothing', async () => {
+  await using place = new Place();
+  const stateMachine = new List();
+  stateMachine.snapshot = function* () {
+    yield 'x'.repeat(1_000_000);
+    throw new Error('ouch');
+  };
+  const replica = await place.open('a', { stateMachine, snapshotAfterBytes: 1 });
+  const told = new Promise((resolve) => replica.once('snapshotFailed', resolve));
+  await replica.propose('a');
+  assert.match(String(await told), /ouch/);
+  await replica.propose('b');
+  await replica.close();
+  const again = await place.open('a');
+  assert.deepEqual(await again.query(null), ['a', 'b']);
+  await again.snapshot();
+  await again.close();
+  assert.deepEqual(await (await place.open('a')).query(null), ['a', 'b']);
+});
+
+test('of all that was written, one snapshot stays, and the commands since the one before', async () => {
+  await using place = new Place();
+  const replica = await place.open('a');
+  for (const item of 'abcde') {
+    await replica.propose(item);
+    await replica.snapshot();
+  }
+  await replica.close();
+  await using node = await ReplicaNode.open({ dir: place.dir('a'), kind: 'engine', ...QUICK });
+  await using rows = new Rows({ link: new LocalLink(node.service), ...QUICK });
+  let letters = '';
+  for await (const { key } of rows.scan()) letters += String.fromCharCode(key[0] ?? 0);
+  assert.equal(letters, 'chjjw');
+
+  const head = await rows.head('stale');
+  await rows.dropChunks(0, head.id + 1, 1);
+  await assert.rejects(
+    rows.chunks(head).next(),
+    { code: 'ERAFT_SNAPSHOT_LOST' },
+    'what has gone is not taken for empty',
+  );
+});
+
+test('a journal writes no key of another shard', async () => {
+  await using place = new Place();
+  await using node = await ReplicaNode.open({ dir: place.dir('a'), ...QUICK });
+  await using rows = new Rows({ link: new LocalLink(node.service), ...QUICK });
+  assert.equal(await rows.add(new Uint8Array(1), {}), 1);
+  await rows.cluster.split('j\0');
+  await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
+  assert.equal(await rows.lastPosition({}), 1);
+});

@@ -1,0 +1,99 @@
+import { type Bytes, byteLength } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { Turn } from '../client/turn.js';
+import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
+import type { Rows } from './rows.js';
+import type { Waits } from './waits.js';
+
+/** Without a result yet. Their bytes are bounded by the queue of `Rows`. */
+const PROPOSALS_MAX = 131_072;
+/** Of one call of `apply`: the event loop stands still for it. */
+const BATCH_COMMANDS_MAX = 4_096;
+
+/** Those who wait for the commands of one batch. They give up together. */
+interface Callers {
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+  readonly resolves: ((result: unknown) => void)[];
+}
+
+/**
+ * Gathers the commands of a turn into a batch, and hands out the results when the machine of this replica has applied it. Order, retries and
+ * exactly-once are those of any write: the session of `Rows`.
+ */
+export class Proposer {
+  readonly #rows: Rows;
+  readonly #waits: Waits;
+  readonly #origin: number;
+  readonly #turn: Turn;
+  readonly #writer = new BatchWriter();
+  /** By sequence. */
+  readonly #sent = new Map<number, Callers>();
+  readonly #onSent: (settled: Promise<void>) => void;
+  #open: Callers | null = null;
+  #sequence = 0;
+  #count = 0;
+
+  /** @param origin - no other opening of any replica has had it */
+  constructor(rows: Rows, waits: Waits, clock: Clock, origin: number, onSent: (settled: Promise<void>) => void) {
+    this.#rows = rows;
+    this.#waits = waits;
+    this.#origin = origin;
+    this.#onSent = onSent;
+    this.#turn = new Turn(clock, () => this.flush());
+  }
+
+  /** @throws EraftError ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
+  add(command: Bytes, timeoutMs: number, signal: AbortSignal | undefined, resolve: (result: unknown) => void): void {
+    const bytes = byteLength(command);
+    if (bytes > COMMAND_BYTES_MAX) {
+      const text = `the command has ${bytes} bytes; the limit is ${COMMAND_BYTES_MAX}`;
+      throw new EraftError('ERAFT_VALUE_TOO_LARGE', text, { bytes, bytesMax: COMMAND_BYTES_MAX });
+    }
+    if (this.#count >= PROPOSALS_MAX)
+      throw new EraftError('ERAFT_OVERLOADED', `${this.#count} proposals are waiting. Call again later`);
+    if (this.#open?.timeoutMs !== timeoutMs || this.#open.signal !== signal || !this.#writer.fits(bytes)) this.flush();
+    this.#writer.add(command, bytes);
+    this.#open ??= { timeoutMs, signal, resolves: [] };
+    this.#count += 1;
+    if (this.#open.resolves.push(resolve) === BATCH_COMMANDS_MAX) this.flush();
+    else this.#turn.touch();
+  }
+
+  /** Sends what has gathered. */
+  flush(): void {
+    const callers = this.#open;
+    this.#open = null;
+    if (callers !== null) this.#onSent(this.#send(++this.#sequence, callers));
+  }
+
+  /** A batch of any replica was applied here. */
+  onResults({ origin, sequence }: Batch, results: readonly unknown[]): void {
+    if (origin !== this.#origin) return;
+    let i = 0;
+    for (const resolve of this.#take(sequence)) resolve(results[i++]);
+  }
+
+  async #send(sequence: number, callers: Callers): Promise<void> {
+    const { timeoutMs, signal } = callers;
+    const deadline = this.#turn.now() + timeoutMs;
+    this.#sent.set(sequence, callers);
+    try {
+      const position = await this.#rows.add(this.#writer.finish(this.#origin, sequence), { timeoutMs, signal });
+      await this.#waits.at(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
+      if (!this.#sent.has(sequence)) return;
+      const why = 'this replica was so far behind that it has caught up by a snapshot';
+      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${why}`);
+    } catch (error) {
+      for (const resolve of this.#take(sequence)) resolve(Promise.reject(error));
+    }
+  }
+
+  #take(sequence: number): Callers['resolves'] {
+    const resolves = this.#sent.get(sequence)?.resolves ?? [];
+    this.#sent.delete(sequence);
+    this.#count -= resolves.length;
+    return resolves;
+  }
+}

@@ -1,0 +1,4 @@
+// eraft/simulation: tests your own state machine in a cluster under faults, in virtual time, from a seed. See docs/engine.md.
+export { type Check, SimulationFailure } from './simulation/failure.js';
+export { type Dice, FAULTS, type Fault, type SimulationOptions, type SimulationReport } from './simulation/options.js';
+export { simulate } from './simulation/simulate.js';

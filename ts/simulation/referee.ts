@@ -1,0 +1,190 @@
+import { inspect } from 'node:util';
+import { type Bytes, copyBytes } from '../base/bytes.js';
+import { demandStateMachine, messageOf, resultsOf, type StateMachine, snapshotOf } from '../engine/state-machine.js';
+import type { Check } from './failure.js';
+import { ID_BYTES } from './options.js';
+import { abridged, digestOf, shown } from './shown.js';
+import type { World } from './world.js';
+
+/** A machine of the user, and what it has been through. */
+export interface Subject {
+  readonly name: string;
+  readonly machine: StateMachine;
+  /** Commands in its state. */
+  count: number;
+  isRestored: boolean;
+}
+
+/** What came of one batch. */
+interface Step {
+  readonly ids: string;
+  readonly results: readonly string[];
+}
+
+/**
+ * Knows what is right: it has a machine of its own, which gets each batch when the first replica does, and never a snapshot.
+ * Every replica has to do as that one did.
+ */
+export class Referee {
+  readonly #world: World;
+  readonly #model: Subject;
+  /** Both by the count of commands before. */
+  readonly #steps = new Map<number, Step>();
+  readonly #states = new Map<number, string>();
+  readonly #fates = new Map<number, 'applied' | 'refused'>();
+
+  constructor(world: World) {
+    this.#world = world;
+    this.#model = this.subject('a machine');
+  }
+
+  /** Commands that any replica has applied. */
+  get count(): number {
+    return this.#model.count;
+  }
+
+  subject(name: string): Subject {
+    const machine = this.#world.settings.stateMachine();
+    demandStateMachine(machine);
+    if (machine === this.#model?.machine) throw new TypeError('stateMachine must make a new one at each call');
+    return { name, machine, count: 0, isRestored: false };
+  }
+
+  /** A command is applied once, or its caller is told that it never is. */
+  decide(id: number, fate: 'applied' | 'refused'): void {
+    const before = this.#fates.get(id);
+    if (before !== undefined) this.#world.fail('consistency', `command ${id} was ${before}, and then ${fate}`);
+    this.#fates.set(id, fate);
+  }
+
+  /** Gives the subject a batch of numbered commands. Returns their numbers. */
+  apply(subject: Subject, batch: readonly Uint8Array[]): number[] {
+    const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
+    const commands = batch.map((command) => command.subarray(ID_BYTES));
+    if (subject.count === this.count) {
+      for (const id of ids) this.decide(id, 'applied');
+      this.#steps.set(subject.count, { ids: ids.join(), results: this.#step(this.#model, commands) });
+      this.examine(this.#model);
+    }
+    const step = this.#steps.get(subject.count);
+    if (step?.ids !== ids.join())
+      this.#world.fail('consistency', `${subject.name} gets the commands ${ids} where others got ${step?.ids}`);
+    for (const [i, result] of this.#step(subject, commands).entries()) {
+      if (result !== step.results[i])
+        this.#differs(subject, `result for ${textOf(commands[i])}`, result, step.results[i]);
+    }
+    this.examine(subject);
+    return ids;
+  }
+
+  /** Holds the state against the invariant, and against that of the others after as many commands. */
+  examine(subject: Subject): void {
+    const { invariant, state } = this.#world.settings;
+    const { name, machine, count } = subject;
+    try {
+      if (invariant?.(machine) === false) throw new Error('it returned false');
+    } catch (cause) {
+      const what = `${name} breaks the invariant after ${count} commands: ${messageOf(cause)}`;
+      this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', what, cause);
+    }
+    if (state === undefined) return;
+    const found = shown(this.#call(subject, 'state', () => state(machine)));
+    if (subject === this.#model) this.#states.set(count, abridged(found));
+    else if (abridged(found) !== this.#states.get(count))
+      this.#differs(subject, 'state', abridged(found), this.#states.get(count));
+  }
+
+  ask(subject: Subject, question: unknown): void {
+    const found = answerOf(subject, question);
+    if (subject.count !== this.count) return;
+    const expected = answerOf(this.#model, question);
+    if (found !== expected) this.#differs(subject, `answer to ${shown(question)}`, found, expected);
+  }
+
+  async restore(subject: Subject, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    subject.isRestored = true;
+    await subject.machine.restore(pieces);
+  }
+
+  /** In the end all have the same state, and a snapshot brings its own state back, whatever was there. */
+  async conclude(subjects: readonly Subject[]): Promise<void> {
+    for (const subject of subjects) {
+      if (subject.count !== this.count)
+        this.#world.fail('consistency', `${subject.name} ends with ${subject.count} of ${this.count} commands`);
+      await this.#compare(subject, this.#model);
+    }
+    const spare = this.subject('a machine');
+    for (const source of [this.#model, this.subject('a new machine')]) {
+      const pieces = streamOf(await this.#piecesOf(source));
+      await this.restore(spare, pieces).catch((cause: unknown) => this.threw('snapshot', 'restore', cause));
+      spare.count = source.count;
+      await this.#compare(spare, source);
+    }
+  }
+
+  threw(check: Check, call: string, cause: unknown): never {
+    this.#world.fail(check, `${call} threw: ${messageOf(cause)}`, cause);
+  }
+
+  async #compare(subject: Subject, other: Subject): Promise<void> {
+    const [found, expected] = [await this.#stateOf(subject), await this.#stateOf(other)];
+    if (found !== expected) this.#differs(subject, 'state', found, expected);
+  }
+
+  async #stateOf(subject: Subject): Promise<string> {
+    const { state } = this.#world.settings;
+    if (state !== undefined) return shown(state(subject.machine));
+    const bytes = Buffer.concat(await this.#piecesOf(subject));
+    return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${textOf(bytes)}`;
+  }
+
+  async #piecesOf({ machine }: Subject): Promise<Uint8Array[]> {
+    const pieces: Uint8Array[] = [];
+    try {
+      for await (const piece of snapshotOf(machine)) pieces.push(copyBytes(piece));
+    } catch (cause) {
+      this.threw('snapshot', 'snapshot', cause);
+    }
+    return pieces;
+  }
+
+  #step(subject: Subject, commands: readonly Uint8Array[]): string[] {
+    subject.count += commands.length;
+    const call = `apply([${commands.map(textOf).join(', ')}])`;
+    return this.#call(subject, call, () => resultsOf(subject.machine, commands.map(copyBytes))).map(shown);
+  }
+
+  #call<T>({ isRestored }: Subject, call: string, run: () => T): T {
+    try {
+      return run();
+    } catch (cause) {
+      this.threw(isRestored ? 'snapshot' : 'threw', call, cause);
+    }
+  }
+
+  #differs({ name, count, isRestored }: Subject, what: string, found: string, expected = ''): never {
+    const hint = isRestored
+      ? 'It was restored from a snapshot. Does snapshot write everything, and does restore forget what was there?'
+      : 'Does apply use a clock, chance or anything outside its state? Does query or snapshot change the state?';
+    const both = `  found:    ${abridged(found)}\n  expected: ${abridged(expected)}`;
+    const text = `after ${count} commands ${name} has another ${what}\n${both}\n  ${hint}`;
+    this.#world.fail(isRestored ? 'snapshot' : 'determinism', text);
+  }
+}
+
+/** A question may be refused by throwing. */
+function answerOf({ machine }: Subject, question: unknown): string {
+  try {
+    return shown(machine.query(question));
+  } catch (error) {
+    return `throws ${messageOf(error)}`;
+  }
+}
+
+function textOf(bytes: Bytes = ''): string {
+  return inspect(Buffer.from(bytes.slice(0, 200)).toString('latin1'));
+}
+
+async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
+  yield* pieces;
+}
