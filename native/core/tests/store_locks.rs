@@ -42,7 +42,7 @@ fn waiters_get_it_in_order_with_rising_tokens_across_a_split() {
     assert_eq!(ask(shards, UNLOCK, b'a', 0), 1);
     assert_eq!(
         Watcher::default().next(shards.store(), 2, 1_000).unwrap(),
-        ["delete lock=", "turn bbbbbbbbbbbbbbbb="]
+        ["turn bbbbbbbbbbbbbbbb=", "delete lock="]
     );
     assert_eq!([b'c', b'd'].map(|who| ask(shards, LOCK, who, 100)), [0, 0]);
     assert!(ask(shards, LOCK, b'b', 100) > first);
@@ -73,7 +73,7 @@ fn who_is_not_heard_of_is_passed_over_and_gets_nothing_back() {
         [12, 12, 30].map(&mut after),
         [
             "",
-            "delete lock=, turn bbbbbbbbbbbbbbbb=",
+            "turn bbbbbbbbbbbbbbbb=, delete lock=",
             "turn cccccccccccccccc="
         ]
     );
