@@ -66,3 +66,10 @@ test('who gives up waiting, or closes its client, is in the way of nobody', asyn
   assert.ok(held.lost.aborted);
   await store.wait(kv.lock('m', { wait: false }));
 });
+
+test('a time to live that is too short for the cluster is an error, and keeps the lock from nobody', async () => {
+  await using store = await ShardedStore.open({ seed: 4, nodes: 3, splits: '' });
+  store.sim.hub.weather = () => ({ delays: [30], inOrder: true });
+  await assert.rejects(store.wait(store.text.lock('m', { ttlMs: 100 })), /Give a ttlMs/);
+  await store.wait(store.text.lock('m', { wait: false }));
+});

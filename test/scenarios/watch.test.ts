@@ -131,3 +131,21 @@ test('a key expires on time while nobody writes, after a split and under another
   assert.deepEqual(heard, ['z=1', 'ready']);
   await store.until(() => heard.includes('z gone'), 'its end', 15_000);
 });
+
+test('a watch leaves a node that is cut off from the others', async () => {
+  await using store = await ShardedStore.open({ seed: 7, nodes: 3 });
+  const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
+  const write = async (value: string): Promise<void> => {
+    await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value))));
+    await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 15_000);
+    await store.pass(1_500);
+  };
+  for (const value of 'abc') await write(value);
+  const { hub, ids } = store.sim;
+  const alone = (store.sim.leader() % 3) + 1;
+  hub.partition(
+    [alone],
+    ids.filter((id) => id !== alone),
+  );
+  await write('d');
+});

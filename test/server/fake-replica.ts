@@ -73,6 +73,8 @@ export class FakeReplica implements ServedReplica, ServedService {
     // Frames wait until the test answers them.
   }
 
+  readonly shardCount = 1;
+
   get isLed(): boolean {
     return this.leader.id !== 0;
   }

@@ -74,6 +74,10 @@ for (const kind of FRONTS) {
     test('refuse what is no cursor, and one of another cluster', () =>
       withServed(kind, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
+        const withCursor = async (query: string, rest: string) =>
+          (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${rest}` })).status;
+        assert.equal(await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'), 400, 'it reaches out of its range');
+        assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));
 

@@ -1,9 +1,11 @@
 // The end of a run: what may be mended is, and then everything must come about that a cluster is there for.
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
+import type { Chance } from '../../ts/simulation/chance.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { Weather } from '../../ts/simulation/weather.js';
 import type { Atlas } from './atlas.js';
 import type { Callers } from './callers.js';
-import type { Chance } from '../../ts/simulation/chance.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import type { Caretaker } from './members/caretaker.js';
@@ -13,10 +15,8 @@ import type { RunOptions } from './options.js';
 import type { Pace } from './pace.js';
 import { type Processes, RESTART_MS } from './processes.js';
 import type { Replica } from './replica.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 import type { Services } from './services.js';
 import type { Watch } from './watch.js';
-import type { Weather } from '../../ts/simulation/weather.js';
 import type { GroupWorld } from './world.js';
 
 const SERVE_MS = 3_000;

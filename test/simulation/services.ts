@@ -6,12 +6,12 @@
 import { EraftError } from '../../ts/base/errors.js';
 import type { Held } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import { Chance } from '../../ts/simulation/chance.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { Applied } from './fates.js';
 import type { RunOptions } from './options.js';
 import type { Pace } from './pace.js';
-import type { Trace } from '../../ts/simulation/trace.js';
 import { Finding } from './watch.js';
 import type { Store } from './workload.js';
 

@@ -16,9 +16,11 @@
 // Here: one run. First things go wrong for a while (safety: nothing forbidden happens); then a majority is mended (liveness:
 // everything converges, serves, and holds what was acknowledged).
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
+import { Chance } from '../../ts/simulation/chance.js';
+import { Trace } from '../../ts/simulation/trace.js';
+import { Weather } from '../../ts/simulation/weather.js';
 import { Atlas } from './atlas.js';
 import { Callers } from './callers.js';
-import { Chance } from '../../ts/simulation/chance.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
 import type { Trouble } from './excuses.js';
@@ -36,10 +38,8 @@ import { Processes } from './processes.js';
 import { Recovery } from './recovery.js';
 import type { Replica } from './replica.js';
 import { replicaOptions } from './replica-options.js';
-import { Trace } from '../../ts/simulation/trace.js';
 import { Services } from './services.js';
 import { Finding, Watch } from './watch.js';
-import { Weather } from '../../ts/simulation/weather.js';
 import { Workload } from './workload.js';
 
 export interface Outcome {

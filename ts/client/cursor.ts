@@ -45,7 +45,12 @@ export function encodeCursor(trails: readonly Trail[]): string {
   return [cluster, text(end), ...each].join('~');
 }
 
-/** @throws TypeError: no cursor. RangeError: one of another range */
+/** How many shards it names. */
+export function shardsIn(cursor: string): number {
+  return cursor.split('~').length - 2;
+}
+
+/** All trails are within `range`. @throws TypeError: no cursor. RangeError: one of another range */
 export function decodeCursor(cursor: unknown, range: Range): Trail[] {
   const noCursor = (): TypeError => new TypeError('cursor must be one that a watch has given out, unchanged');
   const bytes = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));
@@ -64,6 +69,10 @@ export function decodeCursor(cursor: unknown, range: Range): Trail[] {
       unsent: bytes(found[4]),
     };
   });
+  const ascends =
+    trails.length === 1 ||
+    trails.every(({ first, end }, i) => compareBytes(first, end) < 0 || (end.length === 0 && i === trails.length - 1));
+  if (!ascends || new Set(trails.map(({ group }) => group)).size < trails.length) throw noCursor();
   if (!equalBytes(trails[0]?.first ?? NONE, range.first) || !equalBytes(bytes(last), range.end))
     throw new RangeError('the cursor is of a watch of other keys: give the same key, prefix or range');
   return trails;

@@ -74,7 +74,7 @@ export async function demandHistory(
   deadline: number,
   signal: AbortSignal,
 ): Promise<void> {
-  const least = { unsent: NONE, kinds: 0xff, first: NONE, end: NONE, pageBytes: 0, keysOnly: true, waits: false };
+  const least = { unsent: NONE, kinds: 0, pageBytes: 0, keysOnly: true, waits: false };
   const asked = trails.map((trail) =>
     askHistory(parts, { ...trail, ...least }, deadline, signal).catch((error) => {
       if (!mayPass(error)) throw error;

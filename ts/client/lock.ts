@@ -34,6 +34,8 @@ const TTL_MS = { default: 10_000, min: 100 };
 const RENEW_AFTER = 0.25;
 const RELY_FOR = 0.8;
 const PAUSE_MS = 50;
+/** A grant that has used up half of its time on the way is asked for again, which keeps the lock from others. */
+const LATE_GRANTS_MAX = 3;
 /** Of one request for its turn: one that is given up stays at its replica for so long. */
 const WAIT_MS_MAX = 20_000;
 const NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
@@ -90,9 +92,14 @@ class Claim {
   async #wait(request: Uint8Array, deadline: number, waits: boolean): Promise<number> {
     const { clock } = this.#parts;
     let isTaken = false;
+    let lateGrants = 0;
     let failure: EraftError | undefined;
     for (let sentAt = clock.now(); sentAt < deadline; sentAt = clock.now()) {
-      const told = await this.#ask(COMMAND.lock, request, Math.min(deadline, sentAt + this.#ttlMs));
+      const told = await this.#ask(
+        COMMAND.lock,
+        request,
+        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#parts.timeoutMs)),
+      );
       if (EraftError.is(told)) failure = told;
       else if (told.place !== undefined) {
         isTaken = true;
@@ -101,6 +108,10 @@ class Claim {
       } else if (told.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
         this.#rely(sentAt);
         return told.number;
+      } else if (++lateGrants === LATE_GRANTS_MAX) {
+        throw this.#notTaken(
+          `the cluster takes ${Math.round(clock.now() - sentAt)} ms to answer. Give a ttlMs of many times that`,
+        );
       }
     }
     if (isTaken)
@@ -109,9 +120,11 @@ class Claim {
         `the lock ${shown(this.#name)} is taken: wait longer, or call again later`,
       );
     const why = failure?.retryable === true ? failure.message : 'the cluster has not answered in time';
-    throw new EraftError('ERAFT_UNAVAILABLE', `the lock ${shown(this.#name)} was not taken: ${why}`, {
-      cause: failure,
-    });
+    throw this.#notTaken(why, failure);
+  }
+
+  #notTaken(why: string, cause?: unknown): EraftError {
+    return new EraftError('ERAFT_UNAVAILABLE', `you did not get the lock ${shown(this.#name)}: ${why}`, { cause });
   }
 
   /** Until it is worth asking again: the lock is free for this claim, its shard has split, or it is time. */

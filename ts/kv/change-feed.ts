@@ -42,6 +42,7 @@ export class ChangeFeed {
   #seen = -1;
   #isLooking = false;
   #looks = 0;
+  #wasLed = true;
   #sweptAt = 0; // a position
   #keptAt = Number.NEGATIVE_INFINITY;
   #sweeper: Timer | null = null;
@@ -164,9 +165,17 @@ export class ChangeFeed {
     if (this.#watchers.isEmpty) return;
     this.#sweeper ??= this.#context.clock.after(SWEEP_MS, () => {
       this.#sweeper = null;
+      this.#sendAway();
       this.#sweep();
       this.#sweepLater();
     });
+  }
+
+  /** A replica that stays without a leader may be cut off, while others go on: its silence must not pass for that of the shard. */
+  #sendAway(): void {
+    const isLed = this.#group.node.leader !== 0;
+    for (const { pending } of isLed || this.#wasLed ? [] : this.#watchers.all) this.#context.notLeader(pending);
+    this.#wasLed = isLed;
   }
 
   /** Lets go of those who have gone, and tells others how far they have come. */

@@ -25,6 +25,7 @@ interface Forwarded {
 export class Forwards {
   readonly #context: KvContext;
   readonly #pending = new Map<number, Forwarded>();
+  readonly #watches = new Set<number>();
   #next: number;
   #sweepAt = 1024;
 
@@ -33,8 +34,9 @@ export class Forwards {
     this.#next = firstNumber(context.random);
   }
 
+  /** Without watches: nobody is to wait for their end. */
   get count(): number {
-    return this.#pending.size;
+    return this.#pending.size - this.#watches.size;
   }
 
   /** False: `to` cannot take it now; nothing was sent. `frame` is copied. */
@@ -53,6 +55,7 @@ export class Forwards {
     if (!network.send(to, encodeForward(PEER_FRAME.forward, { request, deadlineMs }, copy), [copy])) return false;
     this.#next += 1;
     this.#pending.set(request, { pending, to });
+    if (pending.isWatch) this.#watches.add(request);
     pending.fate = 'in-doubt';
     pending.discharge();
     counters.forwarded++;
@@ -65,7 +68,7 @@ export class Forwards {
     const { request } = decodeForward(head);
     const forwarded = this.#pending.get(request);
     if (forwarded?.to !== from) return; // given up meanwhile
-    this.#pending.delete(request);
+    this.#forget(request);
     forwarded.pending.reply(frame);
   }
 
@@ -73,7 +76,7 @@ export class Forwards {
   onDisconnected(id: ReplicaId): void {
     for (const [request, { pending, to }] of this.#pending) {
       if (to !== id) continue;
-      this.#pending.delete(request);
+      this.#forget(request);
       const lost = `the connection to replica ${id} was lost with the request on its way`;
       this.#context.reject(
         pending,
@@ -87,9 +90,14 @@ export class Forwards {
     if (this.#pending.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
   }
 
+  #forget(request: number): void {
+    this.#pending.delete(request);
+    this.#watches.delete(request);
+  }
+
   /** Forgets those whose deadline has passed: their answers may have been lost. */
   #sweep(): void {
-    for (const [request, { pending }] of this.#pending) if (pending.abandoned()) this.#pending.delete(request);
+    for (const [request, { pending }] of this.#pending) if (pending.abandoned()) this.#forget(request);
     this.#sweepAt = Math.max(1024, 2 * this.#pending.size);
   }
 }

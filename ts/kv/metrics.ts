@@ -115,6 +115,8 @@ export interface MetricsSnapshot extends SnapshotCounts {
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
   readonly proposalsInFlight: number;
   readonly readsWaiting: number;
+  /** Watches and locks that wait here for a change, each once for each of its shards. */
+  readonly watchers: number;
   readonly framesWaitingForLeader: number;
   readonly forwardsPending: number;
   /** From proposal to reply. */
@@ -124,3 +126,9 @@ export interface MetricsSnapshot extends SnapshotCounts {
   readonly peers: readonly PeerMetrics[];
   readonly storage: StorageStats | undefined;
 }
+
+/** What the service holds for whom. */
+export type Gauges = Pick<
+  MetricsSnapshot,
+  'proposalsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
+>;

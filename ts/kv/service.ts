@@ -32,6 +32,7 @@ import { serveGuest } from './guests.js';
 import type { LeaderHint, LeaderHints, LeaderListener } from './leader-hints.js';
 import { Leaders } from './leaders.js';
 import { MemberDesk } from './member-desk.js';
+import type { Gauges } from './metrics.js';
 import { whyNoLeader, whyNoneElsewhere } from './no-leader.js';
 import { PeerRequesters } from './peer-requesters.js';
 import { Deadlines, Gauge, type Pending } from './pending.js';
@@ -172,6 +173,10 @@ export class KvService implements HostService<Pending> {
     );
   }
 
+  get shardCount(): number {
+    return this.#host.atlas.shards.length;
+  }
+
   /** Is the shard of this key one of several, and without a leader? */
   isLeaderless(key: Bytes): boolean {
     const { atlas } = this.#host;
@@ -233,11 +238,12 @@ export class KvService implements HostService<Pending> {
   }
 
   /** For metrics: what is held for whom. */
-  get gauges(): Record<'proposalsInFlight' | 'readsWaiting' | 'framesWaitingForLeader' | 'forwardsPending', number> {
-    const { proposals, waiting, reads } = this.#shared;
+  get gauges(): Gauges {
+    const { proposals, waiting, reads, watchers } = this.#shared;
     return {
       proposalsInFlight: proposals.frames,
       readsWaiting: reads.gauge.frames + reads.aside.frames,
+      watchers: watchers.frames,
       framesWaitingForLeader: waiting.frames,
       forwardsPending: this.#forwards.count,
     };

@@ -16,7 +16,7 @@ import { changeShards, listShards } from './http-shards.js';
 import { makeSnapshot, streamSnapshot } from './http-snapshot.js';
 import { badRequest, Query } from './http-text.js';
 import { transact } from './http-transact.js';
-import { watch } from './http-watch.js';
+import { forEventSource, watch } from './http-watch.js';
 import type { ServerLimits } from './limits.js';
 import type { Unread } from './unread.js';
 
@@ -109,6 +109,7 @@ export class HttpApi {
       if (answer.status === 500 || response.started) {
         this.#logger.error('an HTTP request failed', { path: request.path, error });
       }
+      if (request.path === '/v1/watch') answer = forEventSource(request, answer);
     }
     if (answer !== undefined && response.started) response.destroy();
     else if (answer !== undefined && !response.aborted) {

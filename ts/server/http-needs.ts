@@ -17,8 +17,9 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':
-    case '/v1/watch':
       return [needOfQuery(right, query)];
+    case '/v1/watch':
+      return [needOfQuery('read', query)];
     case '/v1/transact': {
       const { when, operations } = parseTransaction(body);
       const writes = operations.map((operation) => needOfKey('write', operationCommand(operation).key));
@@ -40,5 +41,5 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
 function needOfQuery(right: 'read' | 'write', query: Query): Need {
   const key = query.bytes('key');
   if (key !== undefined) return needOfKey(right, key);
-  return { right, keys: rangeOf(Object.fromEntries(BOUNDS.map((name) => [name, query.bytes(name)]))) };
+  return { right, keys: rangeOf(query.given(BOUNDS)) };
 }

@@ -143,6 +143,7 @@ export class Metrics {
     this.#counter('eraft_forwarded_in_total', 'Frames forwarded here by followers', (now) => now.forwardedIn);
     this.#gauge('eraft_proposals_in_flight', 'Batches proposed and not answered', (now) => now.proposalsInFlight);
     this.#gauge('eraft_reads_waiting', 'Read batches not answered', (now) => now.readsWaiting);
+    this.#gauge('eraft_watchers', 'Watches and locks that wait for a change', (now) => now.watchers);
     this.#gauge(
       'eraft_frames_waiting_for_leader',
       'Frames that wait for a leader',

@@ -34,6 +34,7 @@ export interface ServedService {
   readonly leader: ServedLeader;
   /** Can it reach a leader: that of the cluster, or of any shard? */
   readonly isLed: boolean;
+  readonly shardCount: number;
   /** Where clients reach the members: host:port,… */
   readonly endpoints: string;
   /** Is the shard of this key one of several, and without a leader? */

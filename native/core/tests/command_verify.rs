@@ -90,7 +90,7 @@ fn each_rule_has_its_error() {
         ("long end", Batch::new().delete_range(b"", &longer, -1, false), 21),
         ("long value", Batch::new().put(b"k", &vec![0; limits::VALUE_BYTES_MAX + 1]), 22),
         ("no commands", Batch::new(), 25),
-        ("unknown kind", Batch::new().command(8, 0, 0, b"k", b"", 0), 25),
+        ("unknown kind", Batch::new().command(99, 0, 0, b"k", b"", 0), 25),
         ("kind 0", Batch::new().command(0, 0, 0, b"k", b"", 0), 25),
         ("a condition alone", Batch::new().exists(b"k"), 25),
         ("unknown flag", Batch::new().command(kind::PUT, 4, 0, b"k", b"", 0), 25),
@@ -107,7 +107,10 @@ fn each_rule_has_its_error() {
         ("transaction in a transaction", put(Batch::new().transact(2).transact(1)), 25),
         ("previous in a transaction", Batch::new().transact(1).put_previous(b"k", b"v"), 25),
         ("register in a transaction", Batch::new().transact(1).command(kind::REGISTER, 0, 0, b"k", b"", 0), 25),
-        ("number of a put", Batch::new().command(kind::PUT, 0, 0, b"k", b"v", 1), 25),
+        ("a time to live below 0", Batch::new().command(kind::PUT, 0, 0, b"k", b"v", -1), 25),
+        ("half a time of an increment", Batch::new().command(kind::INCREMENT, 0, 0, b"k", &[1; 4], 1), 25),
+        ("half a claim", Batch::new().command(kind::LOCK, 0, 0, b"k", &[1; 8], 1), 25),
+        ("a lock for ever", Batch::new().command(kind::LOCK, 0, 0, b"k", &[1; 16], 0), 25),
         ("value of a delete", Batch::new().command(kind::DELETE, 0, 0, b"k", b"v", 0), 25),
         ("summand too large", Batch::new().increment(b"k", 1 << 53), 25),
         ("summand too small", Batch::new().increment(b"k", i64::MIN), 25),
@@ -223,7 +226,7 @@ fn walk(bytes: &[u8]) -> Result<(), TestCaseError> {
             );
             operations |= !part.is_condition();
         }
-        prop_assert!((1..=7).contains(&command.kind));
+        prop_assert!((1..=kind::UNLOCK).contains(&command.kind));
         prop_assert!(
             command.key.len() <= limits::KEY_BYTES_MAX + 1
                 && command.value.len() <= limits::VALUE_BYTES_MAX

@@ -122,3 +122,15 @@ fn every_key_is_found_once_through_splits_and_crashes() {
         [None; 2]
     );
 }
+
+#[test]
+fn a_group_whose_timers_have_all_left_it_has_nothing_to_do() {
+    let mut shards = Shards::new();
+    shards.one(GROUP, Batch::new().put_for(b"z", b"", 1_000_000));
+    shards.split(GROUP, 2, b"m");
+    assert_eq!([GROUP, 2].map(|group| shards.sweep(group)), [0, 0]);
+    assert_eq!(
+        [GROUP, 2].map(|group| shards.store().due_at(group).is_some()),
+        [false, true]
+    );
+}

@@ -2,6 +2,7 @@
 
 use eraft_core::command::kind;
 use eraft_core::command::limits::HISTORY_MS;
+use eraft_core::generated::command::eraft::command::ChangeHeader;
 use eraft_core::store::StoreError::HistoryLost;
 
 #[path = "common/batches.rs"]
@@ -133,4 +134,14 @@ fn it_is_bounded_and_the_same_however_the_log_is_cut_into_bursts() {
     other.journals = std::mem::take(&mut shards.journals);
     other.catch_up(GROUP);
     assert_eq!(other.store().digest(GROUP), shards.store().digest(GROUP));
+}
+
+#[test]
+fn a_value_that_looks_like_a_change_is_none() {
+    let mut shards = Shards::new();
+    let mut watcher = watch(&mut shards);
+    watcher.position += 25;
+    let forged = ChangeHeader::new(1, 0, 0, 30, 1, watcher.position);
+    shards.one(GROUP, Batch::new().put(b"a", &forged.0).put(b"b", b"other"));
+    assert_eq!(watcher.next(shards.store(), GROUP, 0), Err(HistoryLost));
 }

@@ -70,6 +70,18 @@ impl Agenda {
         self.due_at()
     }
 
+    /// The keys from `first` on have gone to another group, with their timers: their stretches are to be looked at once more.
+    pub(super) fn parted(&mut self, first: &[u8]) {
+        let behind = self
+            .stretches
+            .keys()
+            .filter(|key| &key[..] > first)
+            .cloned();
+        for key in behind.chain([first.into()]).collect::<Vec<Key>>() {
+            self.note(&key, 0);
+        }
+    }
+
     /// A stretch that may have a timer which is due by `time`. Until it is given back, it counts only timers that are written meanwhile.
     pub(super) fn take(&mut self, time: u64) -> Option<Stretch> {
         let (due, first) = self

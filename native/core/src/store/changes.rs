@@ -9,7 +9,7 @@
 
 use flatbuffers::FlatBufferBuilder;
 
-use super::history::{CHANGE_HEADER_BYTES, Change, Head, PAGE_BYTES, change};
+use super::history::{CHANGE_HEADER_BYTES, Change, Head, PAGE_BYTES, change, open_page};
 use super::keys::{HISTORY_HEAD, PREFIX_BYTES, Stored, history_page, range_rows, session_prefix};
 use super::{ReadView, Store, StoreError};
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -40,7 +40,8 @@ impl Store {
             unsent: plan.unsent.to_vec(),
             changes: Vec::new(),
         };
-        let is_current = page.add_changes(&mut Stream::new(&view, head.end))?;
+        let mut stream = Stream::open(&view, plan.position, head.end)?;
+        let is_current = plan.kinds != 0 && page.add_changes(&mut stream)?;
         if is_current && !plan.unsent.is_empty() {
             page.add_keys(&view)?;
         }
@@ -173,16 +174,26 @@ struct Stream<'v> {
 }
 
 impl<'v> Stream<'v> {
-    fn new(view: &'v ReadView, end: u64) -> Stream<'v> {
-        Stream {
+    /// `HistoryLost`: no change begins at `position`. What stands there proves nothing: a value may look like a change.
+    fn open(view: &'v ReadView, position: u64, end: u64) -> Result<Stream<'v>, StoreError> {
+        let mut stream = Stream {
             view,
             end,
-            from: 0,
+            from: position - position % PAGE_BYTES,
             bytes: Vec::new(),
+        };
+        if position >= end {
+            return Ok(stream);
         }
+        let mut at = stream.add_page()?.ok_or(StoreError::HistoryLost)?;
+        while at < position {
+            at += stream.change_at(at)?.bytes() as u64;
+        }
+        (at == position)
+            .then_some(stream)
+            .ok_or(StoreError::HistoryLost)
     }
 
-    /// `HistoryLost`: none begins there.
     fn change_at(&mut self, position: u64) -> Result<Change<'_>, StoreError> {
         let header = self.read(position, CHANGE_HEADER_BYTES)?;
         let header = fbs::ChangeHeader(header.try_into().expect("so many were read"));
@@ -209,15 +220,19 @@ impl<'v> Stream<'v> {
         let passed = position - at as u64 - self.from;
         self.bytes.drain(..self.bytes.len().min(passed as usize));
         self.from += passed;
-        let home = session_prefix(self.view.place().home.number());
         while self.bytes.len() < at + length {
-            let next = self.from + self.bytes.len() as u64;
-            let page = self.view.get(&home, &history_page(next / PAGE_BYTES))?;
-            let page = page.filter(|page| page.len() as u64 == PAGE_BYTES.min(self.end - next));
-            self.bytes.extend_from_slice(
-                &page.ok_or_else(|| StoreError::damaged("a history that lacks a page"))?,
-            );
+            self.add_page()?;
         }
         Ok(&self.bytes[at..at + length])
+    }
+
+    /// Returns where its first change begins.
+    fn add_page(&mut self) -> Result<Option<u64>, StoreError> {
+        let home = session_prefix(self.view.place().home.number());
+        let number = (self.from + self.bytes.len() as u64) / PAGE_BYTES;
+        let row = self.view.get(&home, &history_page(number))?;
+        let (start, bytes) = open_page(number, row.as_deref(), self.end)?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(start)
     }
 }

@@ -101,6 +101,22 @@ impl Head {
     }
 }
 
+/// A page is `| where its first change begins, u16 LE; 65535: none does | bytes … |`. Returns that as a position, and the bytes.
+pub(super) fn open_page(
+    number: u64,
+    row: Option<&[u8]>,
+    end: u64,
+) -> Result<(Option<u64>, &[u8]), StoreError> {
+    let from = number * PAGE_BYTES;
+    match row.and_then(|row| row.split_first_chunk()) {
+        Some((&start, bytes)) if bytes.len() as u64 == PAGE_BYTES.min(end - from) => {
+            let start = u64::from(u16::from_le_bytes(start));
+            Ok(((start < PAGE_BYTES).then_some(from + start), bytes))
+        }
+        _ => Err(StoreError::damaged("a history that lacks a page")),
+    }
+}
+
 /// The end of a history, as the open burst has it.
 #[derive(Default)]
 pub(super) struct History {
@@ -109,6 +125,8 @@ pub(super) struct History {
     closed: Head,
     /// From the beginning of the page in which that ended.
     tail: Vec<u8>,
+    /// Where the first change begins in each of these pages that has one.
+    starts: Vec<u64>,
 }
 
 impl History {
@@ -120,15 +138,17 @@ impl History {
             )
         };
         let head = Head::decode(get(&[HISTORY_HEAD])?.as_deref())?;
-        let tail =
-            get(&history_page(head.end / PAGE_BYTES))?.map_or(Vec::new(), |page| page.to_vec());
-        if tail.len() as u64 != head.end % PAGE_BYTES {
-            return Err(StoreError::damaged("a history without its last page"));
-        }
+        let number = head.end / PAGE_BYTES;
+        let row = get(&history_page(number))?;
+        let (start, tail) = match head.end % PAGE_BYTES {
+            0 => (None, &[][..]),
+            _ => open_page(number, row.as_deref(), head.end)?,
+        };
         Ok(History {
             head,
             closed: head,
-            tail,
+            tail: tail.to_vec(),
+            starts: start.into_iter().collect(),
         })
     }
 
@@ -172,6 +192,13 @@ impl History {
             return self.break_off();
         }
         let head = &mut self.head;
+        if self
+            .starts
+            .last()
+            .is_none_or(|last| last / PAGE_BYTES < head.end / PAGE_BYTES)
+        {
+            self.starts.push(head.end);
+        }
         change.encode(head.end, &mut self.tail);
         head.end += change.bytes() as u64;
         head.floor = head
@@ -192,6 +219,7 @@ impl History {
     pub(super) fn undo(&mut self, before: Head) {
         self.tail
             .truncate(self.tail.len() - (self.head.end - before.end) as usize);
+        self.starts.retain(|start| *start < before.end);
         self.head = before;
     }
 
@@ -208,8 +236,13 @@ impl History {
         }
         let pages = (before.end / PAGE_BYTES..).zip(self.tail.chunks(HISTORY_PAGE_BYTES));
         for (number, page) in pages.filter(|(number, _)| *number >= first) {
-            batch.put(&prefix, &history_page(number), page, &[]);
+            let start = self
+                .starts
+                .binary_search_by_key(&number, |start| start / PAGE_BYTES);
+            let start = start.map_or(u16::MAX, |at| (self.starts[at] % PAGE_BYTES) as u16);
+            batch.put(&prefix, &history_page(number), &start.to_le_bytes(), page);
         }
+        self.starts = self.starts.pop().into_iter().collect();
         self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
         self.closed = head;
     }

@@ -194,7 +194,7 @@ pub(super) fn check_row(key: &[u8], value: &[u8]) -> bool {
         [KIND_SESSION, SESSION_RESULT, id @ ..] => id.len() == 16,
         [KIND_SESSION, HISTORY_HEAD] => value.len() == HISTORY_HEAD_BYTES,
         [KIND_SESSION, HISTORY_PAGE, number @ ..] => {
-            number.len() == 8 && value.len() <= HISTORY_PAGE_BYTES
+            number.len() == 8 && (2..=2 + HISTORY_PAGE_BYTES).contains(&value.len())
         }
         [KIND_DATA | KIND_TIMER, name @ ..] => {
             (1..=limits::KEY_BYTES_MAX).contains(&name.len())

@@ -14,7 +14,7 @@ use super::StoreError;
 use super::burst::Burst;
 use super::history::change;
 use super::keys::{NEVER, take_u64};
-use super::rows::{Outcome, TOO_MUCH_WORK};
+use super::rows::Outcome;
 use crate::command::{CLAIM_BYTES, Command, kind};
 
 /// Of one lock. Each of them has the whole queue written when it renews its place.
@@ -86,7 +86,7 @@ impl Burst<'_> {
         {
             Some((_, end)) => *end = expires,
             None if count < WAITERS_MAX => queue.waiters.push((claim, expires)),
-            None => return self.rows.outcome(Outcome::refused(TOO_MUCH_WORK)),
+            None => {} // it asks again like the others
         }
         self.tell_position();
     }

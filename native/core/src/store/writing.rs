@@ -172,7 +172,12 @@ impl Store {
     fn publish(&self, mut closed: Vec<Closed>) {
         for closed in &mut closed {
             let slot = self.fronts.find(closed.group);
-            let due_at = slot.map_or(NEVER, |slot| slot.agenda.lock().written(&closed.timers));
+            let due_at = slot
+                .as_ref()
+                .map_or(NEVER, |slot| slot.agenda.lock().written(&closed.timers));
+            if let Some(slot) = slot.filter(|_| closed.off.is_some() && due_at != NEVER) {
+                slot.agenda.lock().parted(&closed.place.scope.end);
+            }
             if let Some(Off::Made(place, birth)) = &closed.off {
                 let history = std::mem::take(&mut closed.history);
                 let front = Front::new(place.clone(), birth.applied, history);
