@@ -53,7 +53,7 @@ storesTest('keyv: the store deletes what expires, and namespaces stay apart', as
   const changes = store.watch();
   await outer.set('brief', 1, 20.5);
   for await (const { type } of changes) if (type === 'delete') break;
-  await inner.setMany([{ key: 'k', value: 1 }]);
+  assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
   await outer.set('k', 2);
   await outer.clear();
   assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);

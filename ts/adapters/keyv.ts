@@ -1,4 +1,4 @@
-// eraft/keyv: a storage adapter of Keyv 5. Keyv 6 takes those, too.
+// eraft/keyv: a storage adapter of Keyv 5. Keyv 6 takes those, too, and leaves namespaces to them if they have all of these methods.
 import { EventEmitter } from 'node:events';
 import { deleteAll, each, putFor } from './many.js';
 import { Connection, type Source } from './source.js';
@@ -51,12 +51,22 @@ export class KeyvEraft extends EventEmitter {
     return true;
   }
 
+  async setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<void> {
+    // Keyv hands these flags to its caller, though its type for adapters has none.
+    return (await each(entries, ({ key, value, ttl }) => this.set(key, value, ttl))) as never;
+  }
+
   /** @returns whether it was there */
   async delete(key: string): Promise<boolean> {
     const stored = this.#space() + key;
     return (
       await (await this.#connection.open()).transact([{ delete: stored }], { when: [{ key: stored, exists: true }] })
     ).ok;
+  }
+
+  /** @returns whether all were there */
+  async deleteMany(keys: string[]): Promise<boolean> {
+    return (await each(keys, (key) => this.delete(key))).every(Boolean);
   }
 
   /** All of its namespace. */
