@@ -197,6 +197,7 @@ impl Log {
         let options = WalOptions {
             segment_bytes: SEGMENT_BYTES,
             segment_bytes_first: None,
+            short_log_bytes: 0,
             tail_bytes: 64 << 20,
             frame_bytes_max: 1,
             threads: true,

@@ -195,6 +195,7 @@ fn a_log_that_nobody_has_split_off_is_refused() {
     let options = WalOptions {
         segment_bytes: 8 * 1024,
         segment_bytes_first: None,
+        short_log_bytes: 0,
         tail_bytes: 4 * 1024,
         frame_bytes_max: 4 * 1024,
         threads: false,

@@ -110,3 +110,22 @@ fn a_full_disk_keeps_room_for_votes() {
     let (_, groups) = open_with(&crashed, growing(2)).unwrap();
     assert_eq!(groups[0].hard_state.term, 2009);
 }
+
+#[test]
+fn a_short_log_stays_in_short_segments() {
+    let fs = MemoryFileSystem::new();
+    let options = WalOptions {
+        short_log_bytes: 256 * KIB,
+        ..growing(1)
+    };
+    let (wal, _) = open_with(&fs, options).unwrap();
+    for index in 1..=40 {
+        let batch = Batch {
+            records: entry(1, index, 1, 3000),
+            ..Batch::default()
+        };
+        step_until_durable(&wal, wal.submit(batch).unwrap());
+        settle(&wal);
+    }
+    assert!(wal.status().segments >= 8);
+}

@@ -26,6 +26,7 @@ fn start(
     let options = WalOptions {
         segment_bytes: 1 << 16,
         segment_bytes_first: None,
+        short_log_bytes: 0,
         tail_bytes: 1 << 14,
         frame_bytes_max: 1 << 14,
         threads: true,

@@ -79,6 +79,7 @@ export class SharedFolder implements Home {
     const folder = new SharedFolder(options, timeoutMs ?? LINKED_DEFAULTS.timeoutMs);
     try {
       await folder.#opened(timeoutMs ?? OPEN_MS);
+      if (folder.#over !== undefined) throw folder.#over; // nobody listens to its events yet
       return folder;
     } catch (error) {
       await folder.close();

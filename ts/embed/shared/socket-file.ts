@@ -5,7 +5,7 @@
 // Why:     it is made and removed only while the lock of the data folder is held. The system frees that lock with its process.
 // Checked: test/embed/shared-processes.test.ts
 import { once } from 'node:events';
-import { chmod, mkdir, mkdtemp, rm, symlink } from 'node:fs/promises';
+import { chmod, mkdir, mkdtemp, rm, symlink, unlink } from 'node:fs/promises';
 import { connect, createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ const NOBODY: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED', 'ECONNRE
  */
 export async function listenIn(dir: string, onSocket: (socket: Socket) => void): Promise<() => Promise<void>> {
   const folder = join(dir, FOLDER);
-  const remove = () => rm(join(folder, SOCKET), { force: true });
+  const remove = () => unlink(join(folder, SOCKET)).catch(() => undefined); // there is none, or the next `listen` says so
   const server = createServer(onSocket).unref();
   server.on('error', () => undefined); // who could not be accepted calls again
   try {
@@ -40,7 +40,7 @@ export async function listenIn(dir: string, onSocket: (socket: Socket) => void):
   }
   return async () => {
     server.close();
-    await remove().catch(() => undefined); // else the next holder does
+    await remove();
   };
 }
 

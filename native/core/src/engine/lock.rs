@@ -71,7 +71,7 @@ fn locked(dir: &Path, holder: &str) -> EngineError {
         ),
         (_, true) => (
             format!("this process (pid {holder}) has already opened it"),
-            "close the first store, use it in both places, or use another folder; worker threads can use `Client`"
+            "close the first store, use it in both places, or open both with `shared: true`"
                 .to_owned(),
         ),
         (pid, false) => (

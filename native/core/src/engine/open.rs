@@ -27,6 +27,8 @@ pub(super) const LOG_FOLDER: &str = "log";
 pub(super) const STORE_FOLDER: &str = "store";
 /// So a store with little in it takes little of the disk.
 const SEGMENT_BYTES_FIRST: u64 = 1024 * 1024;
+/// Of a store that is flushed with each such segment, so that it opens quickly: what may be written between two cuts of its log.
+const SHORT_LOG_BYTES: u64 = 16 * SEGMENT_BYTES_FIRST;
 /// The group with which every store begins.
 pub const DEFAULT_GROUP: u32 = 1;
 
@@ -147,6 +149,10 @@ fn open_log(
     let log_options = WalOptions {
         segment_bytes: options.segment_bytes,
         segment_bytes_first: Some(SEGMENT_BYTES_FIRST.min(options.segment_bytes)),
+        short_log_bytes: match options.flush_log_bytes <= SEGMENT_BYTES_FIRST {
+            true => SHORT_LOG_BYTES,
+            false => 0,
+        },
         tail_bytes: options.tail_bytes,
         frame_bytes_max: options.frame_bytes_max,
         threads: !options.stepped,

@@ -224,6 +224,8 @@ impl StoreOptions {
             );
         }
         options.set_max_open_files(self.max_open_files);
+        // Starting the usual 16 takes longer than what they do: opening loads few tables.
+        options.set_max_file_opening_threads(2);
         options.set_max_background_jobs(self.background_jobs);
         options.set_bytes_per_sync(MIB);
         options.set_avoid_unnecessary_blocking_io(true);

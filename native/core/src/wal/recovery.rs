@@ -80,9 +80,10 @@ pub fn recover(
     let newest = open_segment(fs, dir, last, &rebuild)?;
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     let note = note.filter(|note| note.cut.last == last);
+    let mut newest_content = read_segment(&newest)?;
     let oldest = match note {
         Some(note) => note.cut.first,
-        None => oldest_named(&newest, &rebuild)?,
+        None => oldest_named(&newest, &newest_content, &rebuild)?,
     };
     let mut candidates = Vec::new();
     for number in oldest..last {
@@ -93,7 +94,10 @@ pub fn recover(
     let mut end = None;
     for (position, candidate) in candidates.iter().enumerate() {
         let next = candidates.get(position + 1).map(|next| &next.header);
-        let bytes = read_segment(candidate)?;
+        let bytes = match next {
+            Some(_) => read_segment(candidate)?,
+            None => std::mem::take(&mut newest_content),
+        };
         rebuild.enter(candidate.number, &candidate.path);
         let until = match (next, note) {
             (Some(next), _) => Until::Sequence(next.first_sequence),
@@ -220,12 +224,11 @@ fn read_segment(candidate: &Candidate) -> Result<Vec<u8>, WalError> {
 }
 
 /// The oldest segment that is needed, as the latest checkpoint in the newest segment says.
-fn oldest_named(newest: &Candidate, rebuild: &Rebuild) -> Result<u64, WalError> {
+fn oldest_named(newest: &Candidate, bytes: &[u8], rebuild: &Rebuild) -> Result<u64, WalError> {
     if newest.bytes != newest.header.segment_bytes {
         return Err(rebuild.damaged(&newest.path, newest.bytes, "the segment is cut off"));
     }
-    let bytes = read_segment(newest)?;
-    let mut scan = Scan::new(&bytes, newest.header);
+    let mut scan = Scan::new(bytes, newest.header);
     let mut oldest = None;
     while let Some(found) = scan.next_frame() {
         if found.header.kind == FrameKind::Seal {

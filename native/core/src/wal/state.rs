@@ -301,7 +301,7 @@ impl State {
             .map(|segment| segment.bytes.load(Ordering::Relaxed))
             .sum();
         let wanted = log
-            .saturating_sub(self.unused)
+            .saturating_sub(self.unused + options.short_log_bytes)
             .max(first)
             .max(self.needed_bytes());
         wanted.next_power_of_two().min(options.segment_bytes)

@@ -18,6 +18,8 @@ pub struct WalOptions {
     /// Not None: the first segment is so long, and each new one about as long as all together, up to `segment_bytes`; so a small log
     /// takes little of the disk. Longer where a record needs it.
     pub segment_bytes_first: Option<u64>,
+    /// So much of the log does not count for that. A log that is cut often stays in short segments, and opening reads little.
+    pub short_log_bytes: u64,
     /// Records kept in memory for replication and apply, in bytes; what is not yet durable is kept beyond it.
     pub tail_bytes: usize,
     /// A frame takes no further record beyond this, so that a vote never waits for more than one such write.

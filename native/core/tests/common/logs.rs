@@ -17,6 +17,7 @@ pub fn options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
         segment_bytes_first: None,
+        short_log_bytes: 0,
         tail_bytes: 2048,
         frame_bytes_max: 1024,
         threads: false,
