@@ -69,12 +69,25 @@ storesTest('a caller reaches its own keys, and nothing else', async (open) => {
     await assert.rejects(kv.lock('mine/lock', { timeoutMs: 300 }), { retryable: true });
   }
   const statusOf = async (method: string, path: string, body = '') => (await http(port, path, { method, body })).status;
-  for (const path of ['/v1/kv/theirs', '/v1/kv?key=theirs', '/v1/scan?gte=ours/', ...ABOUT_CLUSTER])
+  for (const path of [
+    '/v1/kv/theirs',
+    '/v1/kv?key=theirs',
+    '/v1/scan?gte=ours/',
+    '/v1/watch?gte=ours/',
+    ...ABOUT_CLUSTER,
+  ])
     assert.equal(await statusOf('GET', path), 403, path);
   assert.equal(await statusOf('DELETE', '/v1/kv/ours%2Fa'), 403);
   assert.equal(await statusOf('POST', '/v1/transact', '{"ops":[{"delete":"mine/a"},{"delete":"ours/a"}]}'), 403);
   assert.equal(await statusOf('GET', '/v1/scan?key=mine/a'), 400);
   assert.equal(await statusOf('GET', '/v1/scan?prefix=ours/'), 200);
+  const [from, to, beyond] = ['ours/', 'ours0', 'z'].map((key) => Buffer.from(key).toString('base64url'));
+  const forged = `${store.clusterId}~${to}~1.0.${from}.~1.0.${beyond}.`;
+  assert.equal(await statusOf('POST', '/v1/watch?prefix=ours/', forged), 400);
+  const watch = await fetch(`http://127.0.0.1:${port}/v1/watch?prefix=ours/`, { method: 'POST' });
+  await watch.body?.cancel();
+  assert.equal(watch.status, 200);
+  assert.equal(await statusOf('POST', '/v1/kv/ours%2Fa?op=touch&ttlMs=1'), 403);
   assert.equal(await statusOf('PUT', '/v1/kv/mine%2Fa', 'x'), 200);
 });
 
