@@ -30,14 +30,17 @@ export const COMMAND = {
   lock: 11,
   renew: 12,
   unlock: 13,
+  redis: 14,
   revisionIs: 16,
   valueIs: 17,
   exists: 18,
   absent: 19,
   journal: 32,
+  uses: 20,
+  unchanged: 21,
 } as const;
 
-export const COMMAND_FLAG = { previous: 1, fromEnd: 2 } as const;
+export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 
 /** No key is less. */

@@ -5,6 +5,7 @@
 //! ├── wal    the replicated log on disk: group commit, recovery, reads
 //! ├── store  the state machine on RocksDB: evaluation of commands, sessions, reads
 //! ├── snapshot  the state of a group as a file: made, verified, received
+//! ├── redis    what the commands of Redis mean, and Lua for its scripts
 //! ├── command  what a client may send: verified before it is proposed
 //! ├── record   the bytes of one log entry, the same on disk, on the wire and in apply
 //! ├── sys      the file system behind a trait, so that tests can break it
@@ -17,6 +18,7 @@ pub mod engine;
 pub mod generated;
 mod panics;
 pub mod record;
+mod redis;
 pub mod snapshot;
 pub mod store;
 pub mod sys;

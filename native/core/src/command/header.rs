@@ -1,7 +1,7 @@
 //! One `CommandHeader`: which fields each kind has a use for, and within which bounds.
 
 use super::error::malformed;
-use super::limits::{DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use super::limits::{BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::{BatchError, CLAIM_BYTES, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 
 /// The fields of a `CommandHeader`; the layout is that of `proto/command.fbs`.
@@ -38,6 +38,7 @@ impl Header {
 pub(super) struct Parts {
     pub(super) left: usize,
     operations: bool,
+    of_redis: bool,
 }
 
 pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
@@ -45,6 +46,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
+        kind::REDIS => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
     if header.key_length > key_max {
@@ -70,23 +72,26 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
     let flags = match header.kind {
         kind::PUT | kind::DELETE => flag::PREVIOUS,
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
+        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED,
         _ => 0,
     };
     if header.flags & !flags != 0 {
         return malformed("a flag that its command does not have");
     }
-    if (header.parts != 0) != (header.kind == kind::TRANSACT) {
+    if (header.parts != 0) != (header.kind == kind::TRANSACT) && header.kind != kind::REDIS {
         return malformed("a count of parts that does not fit its command");
     }
+    *parts = Parts {
+        left: header.parts as usize,
+        operations: false,
+        of_redis: header.kind == kind::REDIS,
+    };
     match header.kind {
-        kind::TRANSACT => {
-            *parts = Parts {
-                left: header.parts as usize,
-                operations: false,
-            };
-            demand_nothing(header, true, true)
+        kind::TRANSACT | kind::REGISTER => demand_nothing(header, true, true),
+        kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
+            malformed("a time that cannot be")
         }
-        kind::REGISTER => demand_nothing(header, true, true),
+        kind::REDIS => demand_key(header),
         kind::DELETE_RANGE
             if header.number < -1 || header.number > DELETE_RANGE_KEYS_MAX as i64 =>
         {
@@ -133,6 +138,13 @@ pub(super) fn check_part(header: &Header, parts: &mut Parts) -> Result<(), Batch
     parts.left -= 1;
     if header.flags != 0 || header.parts != 0 {
         return malformed("a part of a transaction with flags or parts");
+    }
+    if parts.of_redis {
+        return demand_key(header).and(match header.kind {
+            kind::USES => demand_nothing(header, false, true),
+            kind::UNCHANGED if header.number == 0 => Ok(()),
+            _ => malformed("an unknown part of a Redis request"),
+        });
     }
     if is_condition(header.kind) {
         if parts.operations {

@@ -11,6 +11,7 @@ mod batch;
 mod error;
 mod header;
 pub mod limits;
+mod number;
 mod payload;
 mod requests;
 mod root;
@@ -18,6 +19,7 @@ mod split;
 
 pub use batch::{BatchSummary, BatchView, Command, Commands, parse_batch, verify_batch};
 pub use error::BatchError;
+pub(crate) use number::parse_number;
 pub use payload::{PayloadError, batches, push_batch};
 pub use requests::{ChangePlan, ReadRequest, ScanPlan, parse_changes, parse_read, parse_scan};
 pub use split::Split;
@@ -37,11 +39,14 @@ pub mod kind {
     pub const LOCK: u8 = 11;
     pub const RENEW: u8 = 12;
     pub const UNLOCK: u8 = 13;
+    pub const REDIS: u8 = 14;
     pub const REVISION_IS: u8 = 16;
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
     pub const ABSENT: u8 = 19;
     pub const JOURNAL: u8 = 32;
+    pub const USES: u8 = 20;
+    pub const UNCHANGED: u8 = 21;
 }
 
 /// The bits of `CommandHeader.flags`.
@@ -50,6 +55,10 @@ pub mod flag {
     pub const PREVIOUS: u8 = 1;
     /// Begin at the end (deleteRange with a limit).
     pub const FROM_END: u8 = 2;
+    /// Reply in RESP3 (redis).
+    pub const RESP3: u8 = 4;
+    /// Do nothing if a watched key has changed (redis).
+    pub const IF_UNCHANGED: u8 = 8;
 }
 
 /// Bytes of a `CommandHeader`.

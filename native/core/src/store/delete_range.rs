@@ -37,11 +37,9 @@ impl Burst<'_> {
         if let Some(refused) = self.work.refusal_of_range() {
             return Ok(refused);
         }
-        // How many keys there are, or were lately, is found out by walking: never where others wait.
-        if self.context.is_behind || self.context.mode.no_slowdown {
-            return Err(StoreError::Busy);
-        }
-        let Some(keys) = self.keys_to_delete(command)? else {
+        let limit = usize::try_from(command.number).ok();
+        let from_end = command.flags & flag::FROM_END != 0;
+        let Some(keys) = self.keys_in(first, end, limit, from_end)? else {
             return Ok(Outcome::refused(OVER_LIMIT));
         };
         for key in &keys {
@@ -67,13 +65,18 @@ impl Burst<'_> {
         }
     }
 
-    /// None: more than one command may delete.
-    fn keys_to_delete(
+    /// The keys of a range. None: more than one command may delete.
+    pub(super) fn keys_in(
         &mut self,
-        command: &Command<'_>,
+        first: &[u8],
+        end: &[u8],
+        limit: Option<usize>,
+        from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        let (first, end) = (command.key, command.value);
-        let from_end = command.flags & flag::FROM_END != 0;
+        // How many keys there are, or were lately, is found out by walking: never where others wait.
+        if self.context.is_behind || self.context.mode.no_slowdown {
+            return Err(StoreError::Busy);
+        }
         let rest = self.open.emptied.rest(first, end);
         let stored = StoredKeys::new(
             self.context.database,
@@ -90,7 +93,6 @@ impl Burst<'_> {
             },
         );
         let keys_max = self.context.limits.delete_range_keys_max;
-        let limit = usize::try_from(command.number).ok();
         let (written, lookup) = self.open.overlay.keys_within(bounds);
         let mut merge = Merge {
             lookup,

@@ -6,7 +6,7 @@ use super::current::Current;
 use super::keys::{NEVER, Stored};
 use super::rows::{NOT_A_NUMBER, OVER_LIMIT, Outcome};
 use crate::command::limits::VALUE_BYTES_MAX;
-use crate::command::{BatchView, Command, NUMBER_MAX, flag, kind};
+use crate::command::{BatchView, Command, NUMBER_MAX, flag, kind, parse_number};
 
 impl Burst<'_> {
     /// Applies a batch. `wanted`: its results go into `self.rows`.
@@ -27,6 +27,7 @@ impl Burst<'_> {
                 kind::KEEP => self.tell_position(),
                 kind::LOCK..=kind::UNLOCK => self.lock(&command, revision)?,
                 kind::TRANSACT => self.transact(&command, &mut commands, revision)?,
+                kind::REDIS => self.redis(&command, &mut commands, revision)?,
                 kind::DELETE_RANGE => self.delete_range(&command, revision)?,
                 _ if command.flags & flag::PREVIOUS != 0 => self.replace(&command, revision)?,
                 _ => {
@@ -134,59 +135,6 @@ impl Burst<'_> {
                 Ok(Outcome::number(sum))
             }
             _ => Ok(Outcome::refused(OVER_LIMIT)),
-        }
-    }
-}
-
-/// `i64::MIN` has the longest text.
-const NUMBER_BYTES_MAX: usize = 20;
-
-/// The canonical text of an i64 and nothing else: no sign for plus, no zeros in front, no spaces, no `-0`.
-fn parse_number(text: &[u8]) -> Option<i64> {
-    if text.len() > NUMBER_BYTES_MAX {
-        return None;
-    }
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let canonical = match digits {
-        [b'0'] => digits.len() == text.len(),
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if !canonical {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse_number;
-
-    #[test]
-    fn numbers_have_one_form() {
-        for (text, number) in [
-            ("0", 0),
-            ("-1", -1),
-            ("9223372036854775807", i64::MAX),
-            ("-9223372036854775808", i64::MIN),
-        ] {
-            assert_eq!(parse_number(text.as_bytes()), Some(number), "{text}");
-        }
-        for text in [
-            "",
-            "-",
-            "-0",
-            "+1",
-            "01",
-            " 1",
-            "1 ",
-            "1.0",
-            "9223372036854775808",
-            "１",
-            "0x1",
-            "7                                       ",
-        ] {
-            assert_eq!(parse_number(text.as_bytes()), None, "{text:?}");
         }
     }
 }

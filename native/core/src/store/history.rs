@@ -29,6 +29,7 @@ pub(super) mod change {
     pub const SPLIT: u8 = 3;
     pub const TOUCH: u8 = 4;
     pub const TURN: u8 = 5;
+    pub const MESSAGE: u8 = 6;
 }
 
 /// `ChangeHeader.cause`.

@@ -6,6 +6,7 @@
 //! │   ├── evaluate, transact, delete_range   what each command does
 //! │   ├── current                            what a key holds by now
 //! │   ├── expiry, locks                      what lasts for a time
+//! │   ├── redis                              requests of Redis clients
 //! │   ├── recording                          what goes into the history
 //! │   ├── journal                            numbered values
 //! │   ├── work                               what a record may cost
@@ -33,7 +34,7 @@
 //! In:   log records, `ReadBatch` and `ScanRequest` bytes.
 //! Out:  `ResultBatch`, `ReadResult` and `ScanPage` bytes; the applied and the flushed index.
 //! Not:  the log, threads, clocks (the caller says what time it is; compactions rest by their own), Raft.
-//! May import: `command`, `record`, `generated`, `panics`, `sys`.
+//! May import: `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!
 //! Everything that a record changes, sessions and applied index included, is in one WriteBatch without RocksDB's own
 //! log: the Raft log is the log, and what a crash takes from the memtable is applied again. Closing is a crash.
@@ -71,6 +72,7 @@ mod published;
 mod read;
 mod recent;
 mod recording;
+mod redis;
 mod removal;
 mod replace;
 mod representation;

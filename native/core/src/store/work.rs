@@ -25,6 +25,8 @@ const KEY_BYTES: usize = 256;
 const RANGES_MAX: usize = 64;
 /// What a call may find on a thread that others wait for. The apply thread does the rest.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The same with Redis requests: an instruction of a script may take far longer than it counts.
+const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// What a call may find before it ends, at the end of a record.
 const CALL_BYTES_MAX: usize = 4 * FOUND_BYTES_MAX;
 
@@ -87,7 +89,15 @@ impl Work {
 
     /// `Busy` when a thread that others wait for has done enough.
     pub(super) fn check_inline(&self) -> Result<(), StoreError> {
-        if self.of_call > INLINE_BYTES_MAX {
+        self.check_below(INLINE_BYTES_MAX)
+    }
+
+    pub(super) fn check_inline_redis(&self) -> Result<(), StoreError> {
+        self.check_below(INLINE_REDIS_BYTES_MAX)
+    }
+
+    fn check_below(&self, bytes_max: usize) -> Result<(), StoreError> {
+        if self.of_call > bytes_max {
             return Err(StoreError::Busy);
         }
         Ok(())

@@ -8,7 +8,8 @@ import * as flatbuffers from 'flatbuffers';
  * 24 bytes, followed by the key and the value, without padding.
  *
  * kind: 1 put, 2 delete, 3 split (the keys from `key` on go on at position 0 of the group `revision`), 4 touch (no value),
- *       5 turn (the request for a lock that `key` names is the next), 6 message (`key` is its channel).
+ *       5 turn (the request for a lock that `key` names is the next), 6 message (`key` is that of its command, the value
+ *       | length u32 | channel | message |).
  * cause: 0 a write, 1 the key's time was over; others are of Redis commands. position: its own; 0 for a key that is told as it is.
  */
 export class ChangeHeader {

@@ -1,0 +1,102 @@
+//! The functions of the prelude that are written in Rust, and need no keys.
+
+use super::{Done, Host, VALUE_COST, Value, fail, json, patterns};
+
+const WRONG: &str = "wrong number of arguments, or one of a wrong type";
+
+pub(in crate::redis) fn sha1(bytes: &[u8]) -> String {
+    sha1_smol::Sha1::from(bytes).digest().to_string()
+}
+
+pub(in crate::redis) fn library(
+    host: &mut dyn Host,
+    name: &[u8],
+    args: &[Value<'_>],
+) -> Done<Vec<Value<'static>>> {
+    use Value::{Number, Text};
+    let result = match (name, args) {
+        (
+            b"search",
+            [
+                Text(text),
+                Text(pattern),
+                Number(from),
+                Value::Boolean(is_plain),
+            ],
+        ) => {
+            return patterns::search(host, text, pattern, *from as usize, *is_plain);
+        }
+        (b"spend", [Number(values)]) => {
+            host.spend(*values as u32 as usize * VALUE_COST)?;
+            Value::Nil
+        }
+        (b"sha1hex", [value]) => {
+            let text = value.as_word().unwrap_or_default();
+            host.spend(4 * text.len())?;
+            Value::text(sha1(&text))
+        }
+        (b"encode", [value]) => Value::text(json::encode(host, value)?),
+        (b"decode", [Text(text)]) => json::decode(host, text)?,
+        _ => {
+            let numbers: Option<Vec<f64>> = args.iter().map(number).collect();
+            let result =
+                numbers.and_then(|numbers| math(name, &numbers).or_else(|| bit(name, &numbers)));
+            result.map_or_else(|| fail(WRONG), |number| Ok(Number(number)))?
+        }
+    };
+    Ok(vec![result])
+}
+
+fn number(value: &Value<'_>) -> Option<f64> {
+    match value {
+        Value::Number(number) => Some(*number),
+        Value::Text(text) if text.len() <= VALUE_COST => {
+            str::from_utf8(text).ok()?.trim().parse().ok()
+        }
+        _ => None,
+    }
+}
+
+/// Those of the C library differ in their last bit from machine to machine.
+fn math(name: &[u8], args: &[f64]) -> Option<f64> {
+    let x = *args.first()?;
+    Some(match name {
+        b"acos" => libm::acos(x),
+        b"asin" => libm::asin(x),
+        b"atan" => libm::atan(x),
+        b"atan2" => libm::atan2(x, *args.get(1)?),
+        b"cos" => libm::cos(x),
+        b"cosh" => libm::cosh(x),
+        b"exp" => libm::exp(x),
+        b"log" => libm::log(x),
+        b"log10" => libm::log10(x),
+        b"pow" => libm::pow(x, *args.get(1)?),
+        b"sin" => libm::sin(x),
+        b"sinh" => libm::sinh(x),
+        b"tan" => libm::tan(x),
+        b"tanh" => libm::tanh(x),
+        _ => return None,
+    })
+}
+
+fn bit(name: &[u8], args: &[f64]) -> Option<f64> {
+    let mut words = args
+        .iter()
+        .map(|number| number.round_ties_even() as i64 as u32);
+    let x = words.next()?;
+    let word = match name {
+        b"tobit" => x,
+        b"bnot" => !x,
+        b"bswap" => x.swap_bytes(),
+        b"band" => words.fold(x, |a, b| a & b),
+        b"bor" => words.fold(x, |a, b| a | b),
+        b"bxor" => words.fold(x, |a, b| a ^ b),
+        b"lshift" => x.wrapping_shl(words.next()?),
+        b"rshift" => x.wrapping_shr(words.next()?),
+        b"arshift" => (x as i32).wrapping_shr(words.next()?) as u32,
+        b"rol" => x.rotate_left(words.next()?),
+        b"ror" => x.rotate_right(words.next()?),
+        _ => return None,
+    };
+    Some((word as i32).into())
+}

@@ -1,0 +1,141 @@
+//! Lua's values in Rust, so that nothing but this file and `sandbox.rs` touches its stack.
+
+use std::borrow::Cow;
+
+use mlua_sys::*;
+
+use super::{Done, Host};
+
+/// Of tables within tables.
+pub(super) const DEPTH_MAX: i32 = 128;
+pub(in crate::redis) const VALUE_COST: usize = 64;
+
+pub(in crate::redis) enum Value<'l> {
+    Nil,
+    /// `cjson.null`
+    Null,
+    Boolean(bool),
+    Number(f64),
+    Text(Cow<'l, [u8]>),
+    /// In the order of `next`.
+    Table(Vec<(Value<'l>, Value<'l>)>),
+    Function,
+    TooDeep,
+}
+
+impl<'l> Value<'l> {
+    pub fn text(bytes: impl Into<Vec<u8>>) -> Value<'l> {
+        Value::Text(Cow::Owned(bytes.into()))
+    }
+
+    pub fn list(items: impl Iterator<Item = Value<'l>>) -> Value<'l> {
+        Value::Table(
+            (1..)
+                .map(|at: i32| Value::Number(at.into()))
+                .zip(items)
+                .collect(),
+        )
+    }
+
+    /// A string, or a number with all its digits.
+    pub fn as_word(&self) -> Option<Cow<'_, [u8]>> {
+        match self {
+            Value::Text(text) => Some(Cow::Borrowed(text)),
+            Value::Number(number) => Some(Cow::Owned(number.to_string().into())),
+            _ => None,
+        }
+    }
+
+    /// A place in a list, from 1 on.
+    pub(super) fn as_index(&self) -> Option<usize> {
+        match self {
+            Value::Number(number) if *number >= 1.0 && number.fract() == 0.0 => {
+                Some(*number as usize)
+            }
+            _ => None,
+        }
+    }
+
+    /// Raises no Lua error. A table costs `table_cost`: it may be large and empty.
+    ///
+    /// # Safety
+    /// `at` is a place on the stack, from 1 on; there is room for two values for each level of `depth`. `'l` ends with the script.
+    pub(super) unsafe fn read(
+        lua: *mut lua_State,
+        at: i32,
+        depth: i32,
+        host: &mut dyn Host,
+        table_cost: usize,
+    ) -> Done<Value<'l>> {
+        host.spend(VALUE_COST)?;
+        // SAFETY: each value is read as what it is, which allocates nothing. Strings stay, as nothing is collected.
+        unsafe {
+            Ok(match lua_type(lua, at) {
+                LUA_TNIL => Value::Nil,
+                LUA_TLIGHTUSERDATA => Value::Null,
+                LUA_TBOOLEAN => Value::Boolean(lua_toboolean(lua, at) != 0),
+                LUA_TNUMBER => Value::Number(lua_tonumber(lua, at)),
+                LUA_TSTRING => {
+                    let mut length = 0;
+                    let bytes = lua_tolstring(lua, at, &mut length);
+                    Value::Text(Cow::Borrowed(std::slice::from_raw_parts(
+                        bytes.cast(),
+                        length,
+                    )))
+                }
+                LUA_TTABLE if depth == 0 => Value::TooDeep,
+                LUA_TTABLE => {
+                    host.spend(table_cost)?;
+                    let mut pairs = Vec::new();
+                    lua_pushnil(lua);
+                    let key = lua_gettop(lua);
+                    while lua_next(lua, at) != 0 {
+                        let mut read = |at| Value::read(lua, at, depth - 1, host, table_cost);
+                        pairs.push((read(key)?, read(key + 1)?));
+                        lua_pop(lua, 1);
+                    }
+                    Value::Table(pairs)
+                }
+                _ => Value::Function,
+            })
+        }
+    }
+
+    /// # Safety
+    /// Within a protected call. Without memory, Lua jumps out of here: no caller may have anything to drop.
+    pub(super) unsafe fn push(&self, lua: *mut lua_State) {
+        // SAFETY: room is made first.
+        unsafe {
+            luaL_checkstack(lua, 1, c"too many results".as_ptr());
+            match self {
+                Value::Nil | Value::Function | Value::TooDeep => lua_pushnil(lua),
+                Value::Null => lua_pushlightuserdata(lua, std::ptr::null_mut()),
+                Value::Boolean(is) => lua_pushboolean(lua, (*is).into()),
+                Value::Number(number) => lua_pushnumber(lua, *number),
+                Value::Text(text) => lua_pushlstring_(lua, text.as_ptr().cast(), text.len()),
+                Value::Table(pairs) => {
+                    lua_newtable(lua);
+                    for (key, value) in pairs {
+                        key.push(lua);
+                        value.push(lua);
+                        lua_rawset(lua, -3);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// What a table has at the places from 1 to `count`.
+pub(in crate::redis) fn items<'v>(
+    pairs: &'v [(Value<'v>, Value<'v>)],
+    count: usize,
+) -> Vec<Option<&'v Value<'v>>> {
+    let mut items = vec![None; count];
+    for (key, value) in pairs {
+        if let Some(item) = key.as_index().and_then(|at| items.get_mut(at - 1)) {
+            *item = Some(value);
+        }
+    }
+    items
+}

@@ -1,0 +1,78 @@
+//! Answers, and their bytes in both versions of RESP.
+
+use std::io::Write;
+
+pub(crate) enum Reply {
+    Null,
+    Status(Vec<u8>),
+    Error(Vec<u8>),
+    Integer(i64),
+    Bulk(Vec<u8>),
+    Array(Vec<Reply>),
+    Boolean(bool),
+    Double(f64),
+    /// Keys and values in turn.
+    Map(Vec<Reply>),
+    Set(Vec<Reply>),
+}
+
+impl Reply {
+    pub(super) fn status(text: &str) -> Reply {
+        Reply::Status(text.into())
+    }
+
+    pub(super) fn ok() -> Reply {
+        Reply::status("OK")
+    }
+
+    pub(super) fn count(count: impl Into<usize>) -> Reply {
+        Reply::Integer(count.into() as i64)
+    }
+
+    pub(super) fn value(entry: Option<super::Entry>) -> Reply {
+        entry.map_or(Reply::Null, |entry| Reply::Bulk(entry.value))
+    }
+
+    pub(crate) fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
+        match self {
+            Reply::Null if resp3 => line(b'_', b"", out),
+            Reply::Null => number('$', -1, out),
+            Reply::Status(text) => line(b'+', text, out),
+            Reply::Error(text) => line(b'-', text, out),
+            Reply::Integer(integer) => number(':', *integer, out),
+            Reply::Bulk(bytes) => {
+                number('$', bytes.len() as i64, out);
+                out.extend_from_slice(bytes);
+                out.extend_from_slice(b"\r\n");
+            }
+            Reply::Boolean(is) if resp3 => line(b'#', if *is { b"t" } else { b"f" }, out),
+            Reply::Boolean(is) => number(':', (*is).into(), out),
+            Reply::Double(double) => match double.to_string().to_lowercase() {
+                text if resp3 => line(b',', text.as_bytes(), out),
+                text => Reply::Bulk(text.into()).encode(resp3, out),
+            },
+            Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
+                let count = items.len() as i64;
+                match self {
+                    Reply::Map(_) if resp3 => number('%', count / 2, out),
+                    Reply::Set(_) if resp3 => number('~', count, out),
+                    _ => number('*', count, out),
+                }
+                items.iter().for_each(|item| item.encode(resp3, out));
+            }
+        }
+    }
+}
+
+fn number(kind: char, number: i64, out: &mut Vec<u8>) {
+    write!(out, "{kind}{number}\r\n").expect("memory takes it");
+}
+
+fn line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend(text.iter().map(|&byte| match byte {
+        b'\r' | b'\n' => b' ',
+        _ => byte,
+    }));
+    out.extend_from_slice(b"\r\n");
+}

@@ -1,0 +1,243 @@
+//! A request of a Redis client as one command: `crate::redis` says what it means, and finds the keys here.
+//!
+//! SAFETY: a request that is ended leaves nothing behind.
+//! Claim:   when it costs too much, or reaches for a key of another group, no key has changed and no message was sent.
+//! Why:     its writes are undone, and messages are held until its end.
+//! Rests:   `Fault::Abort` cannot be caught by a script.
+//! Checked: test/redis/scripts.test.ts
+
+use super::StoreError;
+use super::burst::Burst;
+use super::history::change;
+use super::keys::NEVER;
+use crate::command::limits::KEY_BYTES_MAX;
+use crate::command::{Command, Commands, flag, kind};
+use crate::redis::{Done, Entry, Event, Fault, Keys, Request, TOO_COSTLY};
+
+/// Of looking at a key or writing it, besides the bytes.
+const KEY_COST: usize = 256;
+const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
+
+const ELSEWHERE: Fault = Fault::Abort(
+    "CROSSSLOT a script or transaction reaches the keys of one shard alone; nothing was changed. Name its keys, and choose keys with a common prefix",
+);
+
+/// In the place of the result's revision.
+enum Ending {
+    Done,
+    WatchedKeyChanged,
+    Undone,
+}
+
+impl Burst<'_> {
+    /// Takes the parts of `command` from `parts`.
+    pub(super) fn redis(
+        &mut self,
+        command: &Command<'_>,
+        parts: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let parts = parts.take(command.parts.into());
+        let watched: Vec<_> = parts.filter(|part| part.kind == kind::UNCHANGED).collect();
+        if let Some(refused) = self.work.refusal() {
+            self.rows.outcome(refused);
+            return Ok(());
+        }
+        let mark = self.open.mark_keys();
+        let mut keys = BurstKeys {
+            burst: self,
+            revision,
+            messages: Vec::new(),
+            failure: None,
+        };
+        let done = run(
+            Request {
+                keys: &mut keys,
+                arrived: command.number,
+            },
+            command,
+            &watched,
+        );
+        let BurstKeys {
+            messages, failure, ..
+        } = keys;
+        failure.map_or(Ok(()), Err)?;
+        let (ending, bytes) = match done {
+            Ok(done) => {
+                for message in messages {
+                    self.announce(change::MESSAGE, revision, command.key, &message);
+                }
+                done
+            }
+            Err(why) => {
+                self.open.undo_keys(mark);
+                (Ending::Undone, why.into())
+            }
+        };
+        self.rows.previous(Some((ending as u64, &bytes)));
+        Ok(())
+    }
+}
+
+/// Returns the replies as a list.
+fn run(
+    mut request: Request<'_>,
+    command: &Command<'_>,
+    watched: &[Command<'_>],
+) -> Result<(Ending, Vec<u8>), &'static str> {
+    let mut has_changed = false;
+    for part in watched {
+        has_changed |= !request
+            .stamp(part.key)
+            .is_ok_and(|stamp| stamp == part.value);
+    }
+    let ending = if has_changed {
+        Ending::WatchedKeyChanged
+    } else {
+        Ending::Done
+    };
+    let mut replies = Vec::new();
+    if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
+        return Ok((ending, replies));
+    }
+    for words in items(command.value) {
+        let words: Vec<_> = items(words).collect();
+        let (name, args) = words.split_first().ok_or("ERR a command without a name")?;
+        let reply = request.run(name, args)?;
+        let at = replies.len();
+        replies.extend_from_slice(&[0; 4]);
+        reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
+        if replies.len() > REPLIES_BYTES_MAX {
+            return Err(
+                "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less",
+            );
+        }
+        let length = (replies.len() - at - 4) as u32;
+        replies[at..at + 4].copy_from_slice(&length.to_le_bytes());
+    }
+    Ok((ending, replies))
+}
+
+/// Of a list: each behind its length, u32. It ends where one is not whole.
+fn items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = list.split_first_chunk()?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        list = rest;
+        Some(item)
+    })
+}
+
+struct BurstKeys<'b, 'a> {
+    burst: &'b mut Burst<'a>,
+    revision: u64,
+    messages: Vec<Vec<u8>>,
+    /// Of this replica, and no answer: the record is evaluated again, or not at all.
+    failure: Option<StoreError>,
+}
+
+impl<'a> BurstKeys<'_, 'a> {
+    fn ask<T>(
+        &mut self,
+        question: impl FnOnce(&mut Burst<'a>) -> Result<T, StoreError>,
+    ) -> Done<T> {
+        question(self.burst).map_err(|error| {
+            self.failure = Some(error);
+            Fault::Abort("")
+        })
+    }
+
+    fn demand_here(&self, key: &[u8]) -> Done<()> {
+        self.burst
+            .context
+            .place
+            .scope
+            .contains(key)
+            .then_some(())
+            .ok_or(ELSEWHERE)
+    }
+
+    fn caused_by(&mut self, event: Event) {
+        self.burst.open.overlay.last().cause = event as u8;
+    }
+}
+
+impl Keys for BurstKeys<'_, '_> {
+    fn now(&self) -> u64 {
+        self.burst.time
+    }
+
+    fn get(&mut self, key: &[u8]) -> Done<Option<Entry>> {
+        self.spend(KEY_COST)?;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        self.demand_here(key)?;
+        let current = self.ask(|burst| burst.current(key))?;
+        let entry = current
+            .stored(&self.burst.open.overlay)
+            .map(|stored| Entry {
+                value: stored.bytes.to_vec(),
+                revision: stored.revision,
+                expires: (stored.expires != NEVER).then_some(stored.expires),
+            });
+        self.burst
+            .work
+            .found(entry.as_ref().map_or(0, |entry| entry.value.len()));
+        Ok(entry)
+    }
+
+    fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>> {
+        let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
+        let end = last.map_or(Vec::new(), |at| [&prefix[..at], &[prefix[at] + 1]].concat());
+        if !self.burst.context.place.scope.covers(prefix, &end) {
+            return Err(ELSEWHERE);
+        }
+        if self.burst.work.refusal_of_range().is_some() {
+            return Err(Fault::Abort(
+                "TRYAGAIN keys were listed too often at once; nothing was changed",
+            ));
+        }
+        self.ask(|burst| burst.keys_in(prefix, &end, None, false))?
+            .ok_or(TOO_COSTLY)
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
+        self.demand_here(key)?;
+        self.spend(KEY_COST + key.len() + value.len())?;
+        self.burst.open.overlay.put(key, self.revision, value);
+        self.burst.let_expire(key, expires.unwrap_or(NEVER));
+        self.caused_by(event);
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8], event: Event) {
+        self.burst.open.overlay.delete(key, self.revision);
+        self.caused_by(event);
+    }
+
+    fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
+        if self.ask(|burst| burst.prolong(key, expires.unwrap_or(NEVER)))? {
+            self.caused_by(event);
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()> {
+        self.spend(KEY_BYTES_MAX / 4 + channel.len() + message.len())?; // the history repeats the command's key
+        self.messages
+            .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
+        Ok(())
+    }
+
+    fn spend(&mut self, bytes: usize) -> Done<()> {
+        self.burst.work.found(bytes);
+        if self.burst.context.mode.no_slowdown {
+            self.ask(|burst| burst.work.check_inline_redis())?;
+        }
+        self.burst
+            .work
+            .refusal()
+            .map_or(Ok(()), |_| Err(TOO_COSTLY))
+    }
+}
