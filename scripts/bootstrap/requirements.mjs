@@ -75,6 +75,11 @@ export async function checkRustTools() {
   return [gap('rustfmt and clippy', 'npm test checks the Rust code with them', 'rustup component add rustfmt clippy')];
 }
 
+async function checkRedisCli() {
+  if ((await probe('redis-cli', ['--version'])) !== undefined) return [];
+  return [gap('redis-cli', 'npm test speaks to eraft with it', 'apt-get install redis-tools', ['redis-tools'])];
+}
+
 async function checkCompiler() {
   const compiler = process.env.CXX || 'c++';
   const source = '#include <concepts>\n#include <span>\nstatic_assert(std::integral<int>);\nint main() { return 0; }\n';
@@ -146,6 +151,7 @@ export async function findGaps({ native, tests }) {
     checkLibclang(),
     checkDisk(),
     tests ? checkRustTools() : [],
+    tests ? checkRedisCli() : [],
   ]);
   return [...gaps, ...found.flat()];
 }

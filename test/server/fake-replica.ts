@@ -93,6 +93,8 @@ export class FakeReplica implements ServedReplica, ServedService {
     return () => this.#listeners.delete(listener);
   }
 
+  addToStatus(): void {}
+
   status(): ReturnType<ServedService['status']> {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
   }

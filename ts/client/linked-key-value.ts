@@ -61,6 +61,11 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
     this.cluster = new LinkedCluster(core);
   }
 
+  /** For a door that has commands of its own. */
+  protected static partsOf(store: LinkedKeyValue): ViewParts {
+    return store.#core;
+  }
+
   /**
    * A copy of everything, with every write that was answered before this call: the bytes of the file that `eraft restore` reads.
    * Any replica makes it, beside its work. An error breaks the stream off; a stream that ends is whole.

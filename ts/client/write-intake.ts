@@ -71,7 +71,8 @@ export class WriteIntake {
   #encodeOne(scratch: CommandScratch, command: Command): void {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
-    const valueMax = kind === COMMAND.deleteRange ? keyBytesMax : valueBytesMax;
+    const valueMax =
+      kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
     // Before anything is copied: UTF-8 is never shorter than UTF-16 has units.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
     if (value.length > valueMax) throw valueTooLarge(value.length, valueMax);

@@ -14,6 +14,10 @@ export interface ServeOptions {
   readonly listen: string;
   /** Where clients reach it, if that is not `listen`. Default: `advertise` of the store. */
   readonly advertise?: string | undefined;
+  /** Where to listen for clients of Redis, `host:port`: docs/redis.md. Default: nowhere. */
+  readonly redis?: string | undefined;
+  /** Where these reach it, if that is not `redis`. */
+  readonly redisAdvertise?: string | undefined;
   /** Listen where other machines can connect. There is no authentication: whoever does can read and change all data. */
   readonly allowInsecureListen?: boolean | undefined;
   /** The web server. Default 'auto': uWebSockets.js where it is installed. */
@@ -26,6 +30,8 @@ export interface ServeOptions {
 export interface Serving extends AsyncDisposable {
   /** Where it listens, `host:port`. */
   readonly address: string;
+  /** Where it listens for clients of Redis, if it does. */
+  readonly redisAddress: string | undefined;
   /** Answers what is in flight, and stops listening. The store stays open. Idempotent. */
   close(): Promise<void>;
 }
@@ -42,6 +48,7 @@ const loadServer = () => import('../server/server.js');
 
 export class Doors implements Serving {
   address: string;
+  redisAddress: string | undefined;
   readonly #options: ServeOptions;
   readonly #settings: DoorSettings;
   readonly #letExit: () => void;
@@ -54,6 +61,7 @@ export class Doors implements Serving {
   constructor(options: ServeOptions, settings: DoorSettings) {
     check(options, settings);
     this.address = options.listen;
+    this.redisAddress = options.redis;
     this.#options = { ...options };
     this.#settings = settings;
     this.#letExit = keepAlive();
@@ -98,9 +106,12 @@ export class Doors implements Serving {
     const { listen, advertise = this.#settings.advertise, server: front = 'auto', limits = {} } = this.#options;
     const { logger } = this.#settings;
     const { Server } = await loadServer();
-    const server = await Server.listen({ ...parseHostPort(listen), server: front, limits, logger });
+    const { redis: at, redisAdvertise } = this.#options;
+    const redis = at === undefined ? undefined : { listen: parseHostPort(at), advertise: redisAdvertise };
+    const server = await Server.listen({ ...parseHostPort(listen), redis, server: front, limits, logger });
     this.#open = { server, node };
     this.address = server.address;
+    this.redisAddress = server.redisAddress;
     node.service.advertise(advertise ?? server.address);
     server.serve(node);
   }
@@ -115,6 +126,8 @@ export class Doors implements Serving {
 const NAMES = {
   listen: true,
   advertise: true,
+  redis: true,
+  redisAdvertise: true,
   allowInsecureListen: true,
   server: true,
   limits: true,
@@ -131,6 +144,8 @@ function check(options: ServeOptions, settings: DoorSettings): void {
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server is 'auto', 'uws' or 'ws', not ${server}`);
   checkAddress(listen, options, settings);
+  if (options.redis !== undefined) checkAddress(options.redis, options, settings);
+  if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
   if (advertise !== undefined) parseHostPort(advertise);
   else if (isWildcard(parseHostPort(listen).host))
     refuse(`clients cannot connect to ${listen}, and replicas tell them where to go. Give their address as advertise`);

@@ -194,6 +194,10 @@ export class KvService implements HostService<Pending> {
     this.#leaders.followAddresses();
   }
 
+  addToStatus(fields: () => object): void {
+    this.#board.more = fields;
+  }
+
   /** Calls `listener` when another one leads, and when clients reach members elsewhere. Returns how to stop that. */
   onLeaderChange(listener: LeaderListener): () => void {
     return this.#hints.listen(listener);

@@ -18,6 +18,8 @@ export type Ask = (frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs
 
 /** What this replica can say of itself, and find out of the others. */
 export class StatusBoard {
+  /** What a door adds to the status. */
+  more: () => object = () => ({});
   readonly #o: KvServiceOptions;
   readonly #ask: Ask;
   #peeked = new Uint8Array(PEEK_BYTES);
@@ -78,6 +80,7 @@ export class StatusBoard {
       version,
       featureLevelMax: highestOf(host.membership.build.levels).number,
       ...problem,
+      ...this.more(),
       peers: this.#peers(),
     };
   }

@@ -63,6 +63,8 @@ export interface ReplicaStatus {
   /** Of eraft, and the highest feature level that it understands. */
   readonly version?: string;
   readonly featureLevelMax?: number;
+  /** Where Redis clients reach it, if they can. */
+  readonly redisAddress?: string;
   /** Why it does not take part, or what else its operator should know. */
   readonly problem?: string;
   readonly peers?: readonly PeerStatus[];

@@ -39,6 +39,10 @@ export interface ServerLimits {
   readonly httpIdleMs: number;
   /** From the head of an HTTP request to the end of its body. */
   readonly httpRequestMs: number;
+  /** Connections of Redis clients. */
+  readonly redisConnectionsMax: number;
+  /** Their requests, unread replies and subscriptions together. Beyond it, the one that holds most is closed. */
+  readonly redisBytesTotalMax: number;
   /** `close` waits so long for what is in flight. */
   readonly drainMs: number;
 }
@@ -64,6 +68,8 @@ export const SERVER_LIMITS: ServerLimits = {
   idleSeconds: 60,
   httpIdleMs: 30_000,
   httpRequestMs: 60_000,
+  redisConnectionsMax: 10_000,
+  redisBytesTotalMax: 256 * MiB,
   drainMs: 5_000,
 };
 

@@ -1,6 +1,7 @@
 // /metrics: the counters of replica and server as Prometheus text. They are kept elsewhere and read when somebody asks.
 import { type Metric, Registry } from 'prom-client';
 import type { Logger } from '../base/logger.js';
+import type { RedisCounts } from '../redis/door.js';
 import type { ConnectionCounts } from './connection-hub.js';
 import type { HttpCounts } from './http-api.js';
 import type { MetricsSnapshot, ServedReplica } from './served.js';
@@ -48,6 +49,7 @@ export interface MetricsSources {
   readonly replica: ServedReplica;
   readonly connections: ConnectionCounts;
   readonly http: HttpCounts;
+  readonly redis: RedisCounts | undefined;
   readonly unread: Unread;
   readonly logger: Logger;
 }
@@ -68,6 +70,7 @@ export class Metrics {
     this.#registerWork();
     this.#registerStorage();
     this.#registerServer();
+    if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
 
   /** One snapshot for all metrics of a scrape. */
@@ -192,6 +195,16 @@ export class Metrics {
     part('eraft_store_compaction_pending_bytes', 'Bytes to be compacted', (stats) => stats.storeCompactionPendingBytes);
     part('eraft_store_stalled', '1 while writes to the store are held back', (stats) => (stats.storeStalled ? 1 : 0));
     part('eraft_store_views', 'Pinned views of scans', (stats) => stats.storeViews);
+  }
+
+  #registerRedis(redis: RedisCounts): void {
+    this.#gauge('eraft_redis_connections', 'Connections of Redis clients', () => redis.connections);
+    this.#counter('eraft_redis_connections_opened_total', 'Those that were opened', () => redis.opened);
+    this.#counter('eraft_redis_connections_dropped_total', 'Those refused or closed for a limit', () => redis.dropped);
+    this.#counter('eraft_redis_commands_total', 'Redis commands received', () => redis.commands);
+    this.#counter('eraft_redis_errors_total', 'Redis commands answered with an error', () => redis.errors);
+    this.#gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', () => redis.subscriptions);
+    this.#gauge('eraft_redis_held_bytes', 'Memory held for Redis clients', () => redis.heldBytes);
   }
 
   #registerServer(): void {

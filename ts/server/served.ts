@@ -44,6 +44,8 @@ export interface ServedService {
   resume(): void;
   onLeaderChange(listener: (leader: ServedLeader, endpoints: string) => void): () => void;
   status(): ReplicaStatus;
+  /** Further fields of the status, in the place of those before. */
+  addToStatus(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   readonly snapshots: ServedSnapshots;
   /** The bytes of a backup with every write that was answered before. Must be read to its end, or returned. @param goOn - while there is no leader */

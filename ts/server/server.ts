@@ -2,7 +2,7 @@
 //
 // In:   a host, a port, later a replica (ts/kv). Out: its KvService for WebSocket clients, its KeyValue for HTTP, metrics.
 // Not:  Raft, storage, what a frame's body means: frames are counted, bounded and handed on.
-// May import: ts/kv, ts/client and below. uWebSockets.js and ws are touched in front-*.ts alone.
+// May import: ts/redis, ts/kv, ts/client and below. uWebSockets.js and ws are touched in front-*.ts alone.
 // Start here, then connection.ts (one client), http-api.ts (paths), front.ts (the two implementations below).
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -10,9 +10,11 @@ import { type Logger, SILENT } from '../base/logger.js';
 import type { KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { LocalLink } from '../client/local-link.js';
+import type { RedisAddresses, RedisDoor } from '../redis/door.js';
 import { ConnectionHub } from './connection-hub.js';
 import { socketsPossible } from './descriptors.js';
 import type { Front, FrontHandlers, FrontKind, FrontOptions } from './front.js';
+import { cannotListen } from './front-errors.js';
 import { type FrontChoice, openFront } from './fronts.js';
 import type { Held } from './held.js';
 import { HttpApi } from './http-api.js';
@@ -40,6 +42,8 @@ export interface ServerOptions {
   readonly port?: number;
   /** Default auto. */
   readonly server?: FrontChoice;
+  /** A further port, for clients of Redis. */
+  readonly redis?: RedisAddresses | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -50,6 +54,7 @@ export class Server implements AsyncDisposable {
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
+  #redis: RedisDoor | undefined;
   #kv: KeyValue | undefined;
   #closed: Promise<void> | undefined;
 
@@ -73,9 +78,22 @@ export class Server implements AsyncDisposable {
     const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT } = options;
     const hub = new ConnectionHub(limits, logger);
     const http = new HttpApi(limits, hub.unread, logger, isLoopback(host));
-    const front = await openFront(server, frontOptions(host, port, limits, hub.held), handlersOf(hub, http), logger);
+    const socketsMax = socketsPossible(limits.socketsMax, options.redis === undefined ? 1 : 2);
+    const front = await openFront(
+      server,
+      frontOptions(host, port, { ...limits, socketsMax }, hub.held),
+      handlersOf(hub, http),
+      logger,
+    );
     logger.debug('listening for clients', { host, port: front.port, server: front.kind });
-    return new Server(host, front, hub, http, logger);
+    const opened = new Server(host, front, hub, http, logger);
+    try {
+      opened.#redis = options.redis && (await openRedis(options.redis, limits, logger));
+      return opened;
+    } catch (error) {
+      await opened.close();
+      throw error;
+    }
   }
 
   get port(): number {
@@ -85,6 +103,11 @@ export class Server implements AsyncDisposable {
   /** host:port, as clients and peers are told. */
   get address(): string {
     return this.host.includes(':') ? `[${this.host}]:${this.port}` : `${this.host}:${this.port}`;
+  }
+
+  /** Where it listens for clients of Redis, if it does. */
+  get redisAddress(): string | undefined {
+    return this.#redis?.address;
   }
 
   get front(): FrontKind {
@@ -101,6 +124,7 @@ export class Server implements AsyncDisposable {
       replica,
       connections: this.#hub.counts,
       http: this.#http.counts,
+      redis: this.#redis?.counts,
       unread,
       logger: this.#logger,
     });
@@ -115,6 +139,7 @@ export class Server implements AsyncDisposable {
       metrics: () => metrics.read(),
     });
     this.#hub.serve(service);
+    this.#redis?.serve(service);
     unread.onRead = () => service.resume();
   }
 
@@ -144,10 +169,26 @@ export class Server implements AsyncDisposable {
 
   async #close(): Promise<void> {
     this.#front.stopListening();
-    await Promise.all([this.#hub.close(), this.#http.close()]);
+    await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
     await this.#kv?.close();
     await this.#front.close();
   }
+}
+
+async function openRedis(addresses: RedisAddresses, limits: ServerLimits, logger: Logger): Promise<RedisDoor> {
+  const { RedisDoor } = await import('../redis/door.js');
+  const connectionsMax = socketsPossible(limits.redisConnectionsMax, 2);
+  const door = new RedisDoor({
+    ...addresses,
+    connectionsMax,
+    heldBytesMax: limits.redisBytesTotalMax,
+    drainMs: limits.drainMs,
+    logger,
+  });
+  await door.listen().catch((cause) => {
+    throw cannotListen(addresses.listen.host, addresses.listen.port, cause);
+  });
+  return door;
 }
 
 function frontOptions(host: string, port: number, limits: ServerLimits, held: Held): FrontOptions {
@@ -163,7 +204,7 @@ function frontOptions(host: string, port: number, limits: ServerLimits, held: He
     idleSeconds,
     httpIdleMs,
     httpRequestMs,
-    socketsMax: socketsPossible(limits.socketsMax),
+    socketsMax: limits.socketsMax,
     held,
   };
 }

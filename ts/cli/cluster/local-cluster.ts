@@ -25,6 +25,8 @@ export interface ClusterPlan {
   /** 0: free ports. */
   readonly clientPortBase: number;
   readonly peerPortBase: number;
+  /** undefined: no Redis protocol. */
+  readonly redisPortBase: number | undefined;
   readonly logLevel: string;
 }
 
@@ -91,12 +93,20 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
   const nodes = nodesOf(plan, remembered?.client.length);
   let clientPorts: number[];
   let peerPorts: number[];
+  let redisPorts: number[] = [];
   try {
     mkdirSync(plan.dataDir, { recursive: true });
-    const free = await choosePorts(0, 2 * nodes); // together: apart they may well meet
-    const chosen = { client: free.slice(0, nodes), peer: free.slice(nodes), ...remembered };
+    const free = await choosePorts(0, 3 * nodes); // together: apart they may well meet
+    const chosen = {
+      client: free.slice(0, nodes),
+      peer: free.slice(nodes, 2 * nodes),
+      redis: free.slice(2 * nodes),
+      ...remembered,
+    };
     clientPorts = plan.clientPortBase === 0 ? chosen.client : await choosePorts(plan.clientPortBase, nodes);
     peerPorts = plan.peerPortBase === 0 ? chosen.peer : await choosePorts(plan.peerPortBase, nodes);
+    if (plan.redisPortBase !== undefined)
+      redisPorts = plan.redisPortBase === 0 ? chosen.redis : await choosePorts(plan.redisPortBase, nodes);
   } catch (error) {
     throw new EraftError('ERAFT_IO', `cannot use the data folder ${plan.dataDir}`, { cause: error });
   }
@@ -106,6 +116,7 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
     dataDir: join(plan.dataDir, `replica-${i + 1}`),
     clientPort,
     peerPort: peerPorts[i] ?? 0,
+    redisPort: redisPorts[i],
     peers,
     logLevel: plan.logLevel,
   }));
@@ -142,7 +153,8 @@ function readPorts(dataDir: string): { readonly client: number[]; readonly peer:
 /** Written once they have proven to be usable. */
 function rememberPorts(dataDir: string, plans: readonly ReplicaPlan[]): void {
   const ports = { client: plans.map(({ clientPort }) => clientPort), peer: plans.map(({ peerPort }) => peerPort) };
-  writeFileSync(join(dataDir, PORTS_FILE), `${JSON.stringify(ports)}\n`);
+  const redis = plans[0]?.redisPort && plans.map(({ redisPort }) => redisPort);
+  writeFileSync(join(dataDir, PORTS_FILE), `${JSON.stringify({ ...ports, redis })}\n`);
 }
 
 /** Asks until a leader is known; says so when it takes long. undefined: given up. */
@@ -186,9 +198,10 @@ function welcome(plan: ClusterPlan, plans: readonly ReplicaPlan[], leader: numbe
   const endpoints = endpointsOf(plans);
   const usual = endpoints[0] === DEFAULT_ENDPOINTS[0];
   const where = usual ? '' : ` --endpoints ${endpoints.join(',')}`;
-  const lines = plans.map(({ id, clientPort, peerPort, dataDir }) => {
+  const lines = plans.map(({ id, clientPort, peerPort, redisPort, dataDir }) => {
+    const redis = redisPort === undefined ? '' : `   redis://127.0.0.1:${redisPort}`;
     const role = id === leader ? ' (leader)' : '';
-    return `  node ${id}   http://127.0.0.1:${clientPort}   peers 127.0.0.1:${peerPort}   ${relative('.', dataDir)}${role}`;
+    return `  node ${id}   http://127.0.0.1:${clientPort}${redis}   peers 127.0.0.1:${peerPort}   ${relative('.', dataDir)}${role}`;
   });
   return `
 eraft: ${plans.length} nodes are running${shards === 1 ? '' : ` with ${shards} shards`}, node ${leader} is the leader

@@ -18,6 +18,7 @@ export interface ReplicaPlan {
   readonly dataDir: string;
   readonly clientPort: number;
   readonly peerPort: number;
+  readonly redisPort: number | undefined;
   readonly peers: string;
   readonly logLevel: string;
 }
@@ -60,13 +61,14 @@ export class SupervisedReplica {
   }
 
   start(): void {
-    const { id, dataDir, clientPort, peerPort, peers, logLevel } = this.plan;
+    const { id, dataDir, clientPort, peerPort, redisPort, peers, logLevel } = this.plan;
     const started = Date.now();
     const child = spawn(
       process.execPath,
       [
         ...[MAIN, 'serve', '--until-input-ends', '--id', String(id), '--data-dir', dataDir, '--peers', peers],
         ...['--listen', `127.0.0.1:${clientPort}`, '--peer-listen', `127.0.0.1:${peerPort}`],
+        ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
         ...['--log-level', logLevel, '--log-format', 'text'],
       ],
       // Detached: Ctrl-C in the terminal reaches the supervisor alone, which ends the replicas in order. The pipe to

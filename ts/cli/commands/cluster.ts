@@ -15,6 +15,7 @@ interface ClusterFlags {
   readonly dataDir: string;
   readonly clientPortBase: string;
   readonly peerPortBase: string;
+  readonly redisPortBase?: string;
   readonly logLevel: string;
 }
 
@@ -25,6 +26,8 @@ const SHARDS_MAX = 1_000;
 async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const clientPortBase = portBase('--client-port-base', flags.clientPortBase);
   const peerPortBase = portBase('--peer-port-base', flags.peerPortBase);
+  const redisPortBase =
+    flags.redisPortBase === undefined ? undefined : portBase('--redis-port-base', flags.redisPortBase);
   const nodes = flags.nodes === undefined ? undefined : wholeNumber('--nodes', flags.nodes, 1, NODES_MAX);
   const shards = wholeNumber('--shards', flags.shards, 1, SHARDS_MAX);
   let logLevel: string;
@@ -38,7 +41,10 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
     );
   }
   const { runCluster } = await import('../cluster/local-cluster.js');
-  return runCluster({ dataDir: flags.dataDir, nodes, shards, clientPortBase, peerPortBase, logLevel }, io);
+  return runCluster(
+    { dataDir: flags.dataDir, nodes, shards, clientPortBase, peerPortBase, redisPortBase, logLevel },
+    io,
+  );
 }
 
 function portBase(name: string, given: string): number {
@@ -66,6 +72,7 @@ export function addCluster(program: Command, io: Io, run: (action: Action) => vo
       'the nodes reach each other at this port and the next ones; 0: free ones',
       '2470',
     )
+    .option('--redis-port-base <port>', 'serve clients of Redis too, at this port and the next ones; 0: free ones')
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   withClientFlags(command.command('set'))

@@ -102,6 +102,20 @@ export const OPTIONS: readonly Option[] = [
   ),
   general(
     'replica',
+    'redisListen',
+    address,
+    undefined,
+    'The address for clients of Redis, as in 127.0.0.1:6379. Without it, that protocol is off.',
+  ),
+  general(
+    'replica',
+    'redisAdvertise',
+    address,
+    undefined,
+    'The address that Redis clients are told by SENTINEL. Default: `redisListen`; for a wildcard, with the host of `advertise`.',
+  ),
+  general(
+    'replica',
     'label',
     labels,
     undefined,
@@ -270,6 +284,12 @@ export const OPTIONS: readonly Option[] = [
     'An HTTP connection is closed when the client does not read its answer for this long, or, with `ws`, asks for nothing.',
   ),
   server('httpRequestMs', milliseconds, 'A whole HTTP request must arrive within this time. Beyond it: HTTP 408.'),
+  server('redisConnectionsMax', limit, 'Connections of Redis clients. One more is refused.'),
+  server(
+    'redisBytesTotalMax',
+    size,
+    'Requests, unread replies and subscriptions of all Redis clients. Beyond it, the connection that holds most is closed.',
+  ),
   server('drainMs', milliseconds, 'When stopping: how long to wait for requests that are still being answered.'),
 ];
 

@@ -3,6 +3,7 @@ import type { Labels } from '../../base/labels.js';
 import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
 import type { FrontChoice } from '../../server/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
+import type { ServerOptions } from '../../server/server.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { type HostPort, isLoopback, isWildcard, parseHostPort } from '../../transport/address.js';
 import { UsageError } from '../exit.js';
@@ -20,6 +21,7 @@ export interface ServeConfig {
   readonly listen: HostPort;
   readonly peerListen: string | undefined;
   readonly advertise: string | undefined;
+  readonly redis: ServerOptions['redis'];
   readonly labels: Labels | undefined;
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
@@ -36,6 +38,7 @@ export function serveConfig(settings: Settings): ServeConfig {
   const value = (name: string): Value | undefined => settings.get(name)?.value;
   const id = Number(value('id'));
   const peers = (value('peers') ?? {}) as Peers;
+  const [redisListen, redisAdvertise] = ['redisListen', 'redisAdvertise'].map((name) => value(name)?.toString());
   const config: ServeConfig = {
     id,
     dataDir: String(value('dataDir')),
@@ -46,6 +49,7 @@ export function serveConfig(settings: Settings): ServeConfig {
     listen: parseHostPort(String(value('listen'))),
     peerListen: (value('peerListen') as string | undefined) ?? peers[id],
     advertise: value('advertise') as string | undefined,
+    redis: redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise },
     labels: value('label') as Labels | undefined,
     electionTimeoutMs: Number(value('electionTimeoutMs') ?? HOST_TIMES.electionTimeoutMs),
     heartbeatIntervalMs: Number(value('heartbeatIntervalMs') ?? HOST_TIMES.heartbeatIntervalMs),
@@ -93,9 +97,10 @@ function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
 
 /** Loopback is safe without authentication, anything else is the user's decision. */
 function checkExposure(config: ServeConfig, allowed: boolean): void {
-  const { listen, peerListen, advertise } = config;
+  const { listen, peerListen, advertise, redis } = config;
   const doors = [
     ['listen', listen] as const,
+    ...(redis === undefined ? [] : [['redisListen', redis.listen] as const]),
     ...(peerListen === undefined ? [] : [['peerListen', parseHostPort(peerListen)] as const]),
   ];
   for (const [name, { host, port }] of doors) {

@@ -44,6 +44,7 @@ export async function runReplica(
   const found = isNew ? `new data folder ${dataDir}, without any data` : 'data recovered';
   logger.info(`${found}; serving clients on ${server.address}`, {
     peers: config.peerListen ?? 'none',
+    ...(config.redis && { redis: server.redisAddress }),
     dataDir,
     cluster: replica.clusterId || 'new',
     version: VERSION,
@@ -88,7 +89,14 @@ interface Opened {
 /** Binds the port first: one that is taken is noticed before the recovery, and /health answers during it. */
 async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   const { host, port } = config.listen;
-  const server = await Server.listen({ host, port, server: config.server, logger, limits: config.serverLimits });
+  const server = await Server.listen({
+    host,
+    port,
+    server: config.server,
+    redis: config.redis,
+    logger,
+    limits: config.serverLimits,
+  });
   try {
     const replica = await ReplicaNode.open({
       dir: config.dataDir,

@@ -1,0 +1,135 @@
+// What commands answer, in which order they take effect, and what a split changes. suite/ has many more cases.
+import assert from 'node:assert/strict';
+import { MiB } from '../../ts/base/limits.js';
+import { COMMANDS } from '../../ts/redis/dispatch.js';
+import { readText } from '../checks/sources.js';
+import { doorTest, heard, typed } from './doors.js';
+
+const ANSWERS = [
+  ['set a 1 nx; set a 2 nx; set a 3 xx get; set b 1 xx; get a', '+OK $-1 $1 1 $-1 $1 3'],
+  ['set a 1; set a 2 ifeq 0; set a 2 ifeq 1; delex a ifeq 1; delex a ifeq 2; exists a', '+OK $-1 +OK :0 :1 :0'],
+  ['set a 1 ex 99; set a 2 keepttl; incr a; persist a; ttl a; ttl b', '+OK +OK :3 :1 :-1 :-2'],
+  ['setex a 99 1; set a 2; ttl a; set a 3 pxat 1; type a', '+OK +OK :-1 +OK +none'],
+  ['set a 1; expire a 99 xx; expire a 99 nx; expire a 50 gt; expire a 0; get a', '+OK :0 :1 :0 :1 $-1'],
+  ['set a 1 nx xx; set a 1 ex 0', "-ERR syntax error -ERR invalid expire time in 'set' command"],
+  ['incrby a 9223372036854775807; incr a', ':9223372036854775807 -ERR increment or decrement would overflow'],
+  ['incrbyfloat a 0.1; incrbyfloat a 0.2', '$3 0.1 $3 0.3'],
+  ['mset a 1 b 2; msetnx b 3 c 3; mget a c b; del a a b c', '+OK :0 *3 $1 1 $-1 $1 2 :2'],
+  ['append a xyz; setrange a 1 Y; getrange a -2 -1; rename a b; copy b c; getdel c', ':3 :3 $2 Yz +OK :1 $3 xYz'],
+  ['mset a 1 "" 2; get ""; dbsize', '-ERR the key is empty $-1 :0'],
+  [
+    'multi; set a x; incr a; ping; keys *; exec',
+    `+OK${' +QUEUED'.repeat(4)} *4 +OK -ERR value is not an integer or out of range +PONG *1 $1 a`,
+  ],
+  [
+    'multi; set a 1; hget a; exec; get a',
+    "+OK +QUEUED -ERR unknown command 'hget', with args beginning with: 'a'  -EXECABORT Transaction discarded because of previous errors. $-1",
+  ],
+  ['select 0; select 1; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
+] as const;
+
+doorTest('commands answer as those of Redis do', async ({ port, store, redis, metrics }) => {
+  for (const [lines, replies] of ANSWERS)
+    assert.equal(await typed(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
+  assert.match(
+    await typed(port, 'hello 3', 'get a', 'getdel a', 'subscribe c', 'get a'),
+    /^%7 .* _ _ >3 \$9 subscribe \$1 c :1 _$/,
+  );
+  await store.increment('n', 5, { ttlMs: 1e6 });
+  assert.equal(await redis.incr('n'), 6);
+  assert.ok((await redis.pttl('n')) > 0);
+  assert.match(await metrics(), /^eraft_redis_errors_total\S* 7$/m);
+});
+
+doorTest(
+  'the state machine knows each command that the door sends there, and the documentation names all',
+  async ({ port }) => {
+    for (const [name, { arity, logged }] of COMMANDS) {
+      assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
+      const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
+      if (logged !== undefined)
+        assert.doesNotMatch(await typed(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
+    }
+  },
+);
+
+doorTest('a pipeline takes effect in its order', async ({ redis }) => {
+  const [pipeline, wanted] = [redis.pipeline(), [] as unknown[]];
+  for (let i = 1; i <= 2_000; i++) {
+    pipeline.incr('n').get('n');
+    wanted.push(i, `${i}`);
+    if (i % 100 > 0) continue;
+    pipeline.mget('n');
+    wanted.push([`${i}`]);
+  }
+  assert.deepEqual(
+    (await pipeline.exec())?.map(([, reply]) => reply),
+    wanted,
+  );
+});
+
+doorTest('the largest values pass, also more than one frame holds', async ({ redis }) => {
+  const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
+  const [, values] = await Promise.all([
+    redis.set('a', large, 'EX', 999),
+    Promise.all(keys.map((key) => redis.get(key))),
+    redis.incr('n'),
+  ]);
+  assert.ok([...values, ...(await redis.mget(keys))].every((value) => value === large));
+  for (const value of [`${large}x`, large.repeat(5)]) await assert.rejects(redis.set('a', value), /exceeds maximum/);
+  assert.equal(await redis.strlen('a'), MiB);
+});
+
+doorTest('EXEC runs only if the watched keys are as they were read', async ({ redis, another }) => {
+  const other = another();
+  const runs = async (between: () => Promise<unknown>): Promise<boolean> => {
+    await redis.watch('k');
+    await between();
+    return (await redis.multi().incr('n').exec()) !== null;
+  };
+  assert.equal(await runs(() => other.set('k', 1)), false);
+  assert.equal(await runs(() => other.set('k', 1)), false);
+  assert.equal(await runs(() => redis.get('k')), true);
+  assert.equal(await runs(() => other.expire('k', 99)), false);
+  assert.equal(await runs(() => other.del('k')), false);
+  assert.equal(await runs(async () => [await other.set('k', 1), await redis.get('k'), await other.del('k')]), false);
+  assert.equal(await redis.get('n'), '1');
+});
+
+doorTest('keyspace notifications tell of writes through any door, and of expiry', async ({ redis, another, store }) => {
+  const subscriber = another();
+  await subscriber.psubscribe('__keyspace@0__:*');
+  const events = heard(subscriber, 8);
+  await store.put('a', '1');
+  await redis.pipeline().incr('a').rename('a', 'b').del('b').del('b').set('c', 1, 'PX', 1).exec();
+  const wanted = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
+  assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), wanted);
+  await redis.config('SET', 'notify-keyspace-events', 'Kg');
+  const next = heard(subscriber, 1);
+  await redis.pipeline().set('d', 1).del('d').exec();
+  assert.deepEqual(await next, ['__keyspace@0__:d del']);
+});
+
+doorTest('a split store serves all but what needs two shards at one moment', async ({ redis, another, store }) => {
+  const keys = [...'abcdefghijklmnopqrstuvwxyz'];
+  const subscriber = another();
+  await subscriber.subscribe('news');
+  await redis.mset(keys.flatMap((key) => [key, key]));
+  await store.cluster.split('m');
+  assert.deepEqual(await redis.mget(keys), keys);
+  assert.equal(await redis.exists(keys), 26);
+  assert.deepEqual(await redis.keys('[k-n]'), [...'klmn']);
+  assert.deepEqual((await redis.scanStream({ count: 5 }).toArray()).flat(), keys);
+  await assert.rejects(redis.mset('a', 1, 'z', 1), /CROSSSLOT/);
+  await assert.rejects(redis.multi().set('a', 1).set('z', 1).exec(), /CROSSSLOT/);
+  await assert.rejects(redis.eval("redis.call('set', 'a', 1) redis.pcall('set', 'z', 1)", 1, 'a'), /CROSSSLOT/);
+  assert.deepEqual(await redis.mget('a', 'z'), ['a', 'z']);
+  const news = heard(subscriber, 2);
+  await redis.multi().set('z', 1).publish('news', '1').exec();
+  await redis.publish('news', '2');
+  assert.deepEqual((await news).sort(), ['news 1', 'news 2']);
+  await store.cluster.split('t');
+  assert.equal(await redis.del('a', 'n', 'z', 'zz'), 3);
+  await redis.flushall();
+  assert.equal(await redis.dbsize(), 0);
+});

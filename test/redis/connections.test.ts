@@ -1,0 +1,88 @@
+// Clients that are broken, greedy or unknown.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { MiB } from '../../ts/base/limits.js';
+import type { AccessPolicy, Need } from '../../ts/kv/access.js';
+import { array, bulk, bytesOf, RedisError, textOf } from '../../ts/redis/replies.js';
+import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
+import { doorTest, HOST, typed } from './doors.js';
+
+function read(text: string, chunkBytes: number): string[][] {
+  const [reader, requests] = [new RequestReader(), [] as Words[]];
+  try {
+    for (let at = 0; at < text.length; at += chunkBytes) {
+      reader.take(bytesOf(text.slice(at, at + chunkBytes)));
+      for (let words = reader.next(); words !== undefined; words = reader.next()) requests.push(words);
+    }
+  } catch (error) {
+    assert.ok(error instanceof RedisError, String(error));
+  }
+  return requests.map((words) => words.map(textOf));
+}
+
+test('requests are read alike, however they are cut and whatever follows them', () => {
+  const word = fc.string({ unit: fc.constantFrom('*1\r\n', '$1\r\n', '\r\n', ...'*$-01 "\r\n\xff') });
+  const requests = fc.array(fc.array(word, { minLength: 1 }));
+  const property = fc.property(requests, word, fc.integer({ min: 1, max: 40 }), (all, rest, chunkBytes) => {
+    const text = all.map((words) => array(words.map(bulk))).join('') + rest;
+    assert.deepEqual(read(text, chunkBytes).slice(0, all.length), all);
+    assert.deepEqual(read(text, chunkBytes), read(text, MiB));
+  });
+  fc.assert(property, { numRuns: 500 });
+});
+
+doorTest('what is not the protocol ends the connection, behind the replies that are due', async ({ port, redis }) => {
+  for (const bad of [
+    '*99999999999',
+    '*1\r\n*1',
+    '*1\r\n$-1',
+    '*1\r\n$999999999',
+    'get "a',
+    'x'.repeat(70_000),
+    'POST / HTTP/1.1',
+  ])
+    assert.match(await typed(port, 'set a 1', bad, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
+  assert.equal(await typed(port, '*2000000000'), '');
+  assert.equal(await redis.exists('b'), 0);
+});
+
+doorTest(
+  'who does not read is dropped, and others go on',
+  async ({ port, redis, metrics }) => {
+    const large = 'x'.repeat(MiB);
+    await redis.set('a', large);
+    const open = () => connect(port, HOST).on('error', () => undefined);
+    const [reader, subscriber] = [open(), open()];
+    reader.write('get a\r\n'.repeat(5_000));
+    subscriber.write('subscribe c\r\n');
+    await once(subscriber, 'readable');
+    while ((await redis.publish('c', large)) > 0);
+    while (!/dropped_total\S* 2\n.*held_bytes\S* 0\n/s.test(await metrics()));
+    for (const socket of [reader, subscriber]) socket.destroy();
+  },
+  { limits: { redisBytesTotalMax: 12 * MiB } },
+);
+
+const may = (need: Need): boolean => 'keys' in need && textOf(need.keys.first).startsWith('my');
+const access: AccessPolicy = (_, given) =>
+  given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', may } : undefined;
+
+doorTest(
+  'the policy of the replica decides who may do what',
+  async ({ port }) => {
+    assert.match(
+      await typed(port, 'get my', 'hello 3', 'auth s', 'get my'),
+      /^-NOAUTH .* -NOAUTH .* -WRONGPASS .* -NOAUTH/,
+    );
+    assert.match(await typed(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'), /:1 \+RESET -NOAUTH/);
+    assert.equal(await typed(port, 'auth ada s', 'keys my*'), '+OK *1 $2 my');
+    const refused =
+      'get a,mset my 1 a 1,rename my a,watch a,scan 0,flushall,eval "" 1 my,psubscribe *,publish a 1,client list';
+    for (const line of refused.split(','))
+      assert.match(await typed(port, 'auth ada s', 'multi', line, 'exec'), /^\+OK \+OK -NOPERM .* -EXECABORT/, line);
+  },
+  { environment: { access } },
+);

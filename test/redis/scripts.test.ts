@@ -1,0 +1,88 @@
+// Scripts: what they can do, where they are ended, and that all replicas agree.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ProcessCluster } from '../cluster/processes.js';
+import { doorTest, HOST, heard, typed } from './doors.js';
+
+const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
+  ['KEYS[1], ARGV[1], 3.9, true, false, {ok = "fine"}, nil, 1', ['k', 'v', 3, 1, null, 'fine']],
+  [
+    'redis.call("set", "k", 2^53).ok, redis.call("get", "k"), redis.call("keys", "[j-l]*")',
+    ['OK', '9007199254740992', ['k']],
+  ],
+  ['pcall(redis.call, "eval", "", 0)', [null, 'ERR Unknown Redis command called from script']],
+  ['cjson.encode(cjson.decode([[{"a":[1,2.5,null,"x"]}]]))', ['{"a":[1,2.5,null,"x"]}']],
+  ['bit.tohex(bit.bxor(-1, 255)), redis.sha1hex(""):sub(1, 4), math.pow(2, 10)', ['ffffff00', 'da39', 1024]],
+  ['("key = 12"):find("(%a+)%s*=%s*()(%d-)$")', [1, 8, 'key', 7, '12']],
+  ['("f(a(b))c"):match("%b()"), ("a]-"):match("[]-]+"), ("a.b"):find(".", 1, true)', ['(a(b))', ']-', 2, 2]],
+  ['("ab cd"):gsub("%f[%w](%w)(%w)", "%2%1%%")', ['ba% dc%', 2]],
+  ['(("abc"):gsub("b*", "-")), ("abc"):gsub(".", {a = 1})', ['-a--c-', '1bc', 3]],
+];
+
+doorTest('scripts have the library that they know from Redis', async ({ redis }) => {
+  for (const [expression, result] of RESULTS)
+    assert.deepEqual(await redis.eval(`return {${expression}}`, 1, 'k', 'v'), result, expression);
+  for (const name of ['os', 'io', 'debug', 'require', 'loadstring', 'dofile', 'getfenv', 'coroutine'])
+    await assert.rejects(redis.eval(`return ${name}`, 0), /nonexistent global/);
+  for (const source of ['\x1bLuaQ', '('.repeat(9_999)])
+    await assert.rejects(redis.script('LOAD', source), /Error compiling/);
+  await assert.rejects(redis.eval('local function f() table.sort({1, 2}, f) end f()', 0), /stack overflow/);
+  await assert.rejects(redis.eval_ro('redis.call("del", "k")', 0), /read-only/);
+  await redis.eval('string.upper = nil rawset(_G, "left", 1)', 0);
+  assert.deepEqual(await redis.eval('return {("a"):upper(), rawget(_G, "left")}', 0), ['A']);
+});
+
+const ENDLESS = [
+  'while true do end',
+  'while true do pcall(function() while true do end end) end',
+  'local function f() while true do end end xpcall(f, f)',
+  'local s = "x" pcall(function() while true do s = s .. s end end)',
+  'local t = {} while true do t = {t} end',
+  'local s = ("x"):rep(1e6) while true do local _ = s .. "x" end',
+  'string.rep("", 2^31 - 1)',
+  'table.insert({}, -2^31, 1)',
+  'string.find(("a"):rep(99), ("a*"):rep(30) .. "b")',
+  'local t = {} for i = 1, 60 do t = {t, t} end return t',
+  'while true do redis.pcall("incr", "n") end',
+];
+
+doorTest('a script that does not end is ended, and has done nothing', async ({ redis, another }) => {
+  const subscriber = another();
+  await subscriber.subscribe('c');
+  const first = heard(subscriber, 1);
+  for (const source of ENDLESS)
+    await assert.rejects(
+      redis.eval(`redis.call("incr", "n") redis.call("publish", "c", "undone") ${source}`, 0),
+      /too many instructions/,
+      source,
+    );
+  assert.equal(await redis.eval('redis.call("publish", "c", "done") return redis.call("incr", "n")', 0), 1);
+  assert.deepEqual(await first, ['c done']);
+});
+
+/** Writes all by which two interpreters could differ. */
+const CURIOUS = `local t, seen = {}, {}
+  for i = 1, 200 do t[{}] = i t[function() end] = -i t['k' .. i] = i end
+  for key, i in pairs(t) do seen[#seen + 1] = i .. tostring(key) end
+  string.runs = (string.runs or 0) + 1
+  redis.call('append', 'seen', table.concat(seen) .. string.runs .. math.random() .. collectgarbage('count') .. redis.call('time')[2])`;
+
+test('a script does the same on every replica, whatever that has run before', async (t) => {
+  const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
+  t.after(() => cluster.stop());
+  await cluster.membershipKnown();
+  const leader = await cluster.leader();
+  const port = Number(/"redis":"[\d.]+:(\d+)/.exec(cluster.log(leader))?.[1]);
+  const run = async (): Promise<void> => assert.equal(await typed(port, `eval ${JSON.stringify(CURIOUS)} 0`), '$-1');
+  const client = await cluster.client();
+  await run();
+  await client.compact();
+  await cluster.kill((leader % 3) + 1);
+  await cluster.start((leader % 3) + 1);
+  await run();
+  const entry = await client.as('utf8', 'utf8').getEntry('seen');
+  for (const at of cluster.endpoints) {
+    const answer = await fetch(`http://${at}/v1/kv/seen?consistency=stale&minRevision=${entry?.revision}`);
+    assert.equal(await answer.text(), entry?.value);
+  }
+});

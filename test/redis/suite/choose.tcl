@@ -1,0 +1,15 @@
+# Added to the test runner of Redis by main.ts, behind the lists ::absent and ::differences.
+rename test run_test
+
+proc test {name code args} {
+    set caller {(?:\mr +(?:-?\d +)?|\$\w+ +|call\( *\\?['"])}
+    if {[regexp -nocase "${caller}($::absent|config set (?!notify-keyspace-events)\\w+)\\M" $code -> command]} {
+        return [send_data_packet $::test_server_fd ignore "$name: uses $command"]
+    }
+    foreach difference $::differences {
+        if {[string first $difference $name] >= 0} {
+            return [send_data_packet $::test_server_fd skip $name]
+        }
+    }
+    uplevel 1 [list run_test $name $code {*}$args]
+}

@@ -1,0 +1,82 @@
+// npm run test:redis-suite [-- --source FOLDER] [--verbose]: the tests of Redis itself, against eraft. Needs tclsh.
+//
+// The sources are those of Debian 12, fetched into the user's cache folder, or a folder with Redis 7.0. A test is left out when it uses
+// a command that eraft does not have, or when differences.ts names it. All others must pass.
+import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { parseArgs } from 'node:util';
+import { madeOnce } from '../../../bench/lib/competitors.js';
+import { Workplace } from '../../../bench/lib/workplace.js';
+import { Store } from '../../../ts/index.js';
+import { COMMANDS } from '../../../ts/redis/dispatch.js';
+import { readText } from '../../checks/sources.js';
+import { freePort } from '../../cluster/ports.js';
+import { DIFFERENCES } from './differences.js';
+
+const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];
+const DEBIAN =
+  'deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main';
+const NOT_TAGGED = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
+
+/** With a list of packages of its own: nothing changes on the machine. */
+function fetchSources(place: Workplace): Promise<string> {
+  return madeOnce('redis-sources', 'bookworm', async (folder) => {
+    const cwd = join(place.folder, 'apt');
+    mkdirSync(join(cwd, 'partial'), { recursive: true });
+    const list = join(place.folder, 'sources.list');
+    writeFileSync(list, `${DEBIAN}\n`);
+    const options = [`Etc::SourceList=${list}`, 'Etc::SourceParts=-', `State::Lists=${cwd}`, `Cache=${cwd}`].map(
+      (each) => `-oDir::${each}`,
+    );
+    await place.run('apt-get', [...options, 'update']);
+    await place.run('apt-get', [...options, 'source', '--download-only', 'redis'], { cwd });
+    const archive = readdirSync(cwd).find((name) => name.includes('.orig.')) ?? '';
+    await place.run('tar', ['-xf', archive, '--strip-components=1', '-C', folder], { cwd });
+  });
+}
+
+/** A copy of the tests, whose runner chooses among them. No test is changed. */
+function prepare(source: string, folder: string): void {
+  cpSync(join(source, 'tests'), join(folder, 'tests'), { recursive: true });
+  const edit = (file: string, from: string, to: string): void => {
+    const path = join(folder, 'tests', file);
+    writeFileSync(path, readFileSync(path, 'latin1').replace(from, to), 'latin1');
+  };
+  edit('support/server.tcl', 'r function flush', '');
+  edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // not once more with FUNCTION
+  const ours = new Set([...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]));
+  const theirs = readdirSync(join(source, 'src/commands')).map((file) => file.replace('.json', '').replace('-', ' '));
+  const differences = Object.values(DIFFERENCES)
+    .flat()
+    .map((name) => `{${name}}`);
+  const lists = `set ::absent {${theirs.filter((name) => !ours.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
+  appendFileSync(join(folder, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/choose.tcl')}`);
+}
+
+const { values } = parseArgs({
+  options: { source: { type: 'string' }, verbose: { type: 'boolean' } },
+  allowPositionals: false,
+});
+const place = new Workplace('suite');
+try {
+  prepare(values.source ?? (await fetchSources(place)), place.folder);
+  await using store = await Store.open({ dir: join(place.folder, 'data') });
+  const port = await freePort();
+  await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });
+  for (const unit of UNITS) {
+    const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
+    const options = { cwd: place.folder, env: { ...process.env, TERM: 'dumb' } };
+    const runner = place.start('tclsh', ['tests/test_helper.tcl', ...flags.split(' '), '--tags', NOT_TAGGED], options);
+    const hasFailed = (await runner.ended) !== 0;
+    const [ok, err, skip, ignore] = ['ok', 'err', 'skip', 'ignore'].map(
+      (kind) => runner.stdout.split(`\n[${kind}]`).length - 1,
+    );
+    if (hasFailed || values.verbose) process.stdout.write(runner.stdout + runner.stderr);
+    if (hasFailed || ok === 0) process.exitCode = 1;
+    process.stdout.write(
+      `${unit}: ${ok} passed, ${err} failed, ${skip} known differences, ${ignore} need what is not there\n`,
+    );
+  }
+} finally {
+  await place.close();
+}

@@ -1,0 +1,171 @@
+// Who has subscribed to what at this node. A message is an entry in the history of a shard, which every node with subscribers follows:
+// so they get it once and in order, whoever leads meanwhile.
+import { equalBytes } from '../base/bytes.js';
+import type { Logger } from '../base/logger.js';
+import type { RawChange } from '../client/history.js';
+import { CHANGE } from '../proto/change-frames.js';
+import { FIRST_KEY } from '../proto/command-batch.js';
+import { Feed } from './feed.js';
+import { matches, prefixOf } from './glob.js';
+import { EVENT_PREFIX, KEY_CHANGES, KeyspaceEvents } from './keyspace-events.js';
+import { bulk, push, refuse } from './replies.js';
+import { ROLL_CALL, RollCall } from './roll-call.js';
+import type { RedisCounts, RedisService, Session } from './session.js';
+import type { RedisStore } from './store.js';
+
+export type Kind = 'channel' | 'pattern';
+
+/** Each message is compared with all of them. */
+const PATTERNS_MAX = 4_096;
+const SUBSCRIPTION_BYTES = 512;
+/** What clients ask of a sentinel. It needs no history, nor a leader. */
+const OF_SENTINEL = /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
+
+/** Each with a revision of the first shard: what came before it is not for them, although this node may hear of it later. */
+type Listeners = Map<Session, number>;
+
+/** May it get keyspace notifications? */
+export function isAboutKeys(kind: Kind, name: string): boolean {
+  return name.startsWith(EVENT_PREFIX) || (kind === 'pattern' && EVENT_PREFIX.startsWith(prefixOf(name)));
+}
+
+export class Broker {
+  readonly events = new KeyspaceEvents();
+  readonly rollCall: RollCall;
+  readonly #store: RedisStore;
+  readonly #counts: RedisCounts;
+  readonly #logger: Logger;
+  readonly #messages: Feed;
+  readonly #changes: Feed;
+  readonly #listeners = { channel: new Map<string, Listeners>(), pattern: new Map<string, Listeners>() };
+
+  constructor(service: RedisService, store: RedisStore, counts: RedisCounts, logger: Logger) {
+    this.#store = store;
+    this.#counts = counts;
+    this.#logger = logger;
+    this.#messages = new Feed(store.parts, {
+      kinds: 1 << CHANGE.message,
+      onChange: (change) => this.#onMessage(change),
+      onLost: (error) => this.#onLost(this.#messages, error),
+    });
+    this.#changes = new Feed(store.parts, {
+      kinds: KEY_CHANGES,
+      onChange: (change) => this.#onChange(change),
+      onLost: (error) => this.#onLost(this.#changes, error),
+    });
+    this.rollCall = new RollCall(
+      service,
+      store,
+      this.#messages,
+      (channel) => this.#listeners.channel.get(channel)?.size ?? 0,
+    );
+  }
+
+  get hasSubscribers(): boolean {
+    return this.#messages.isHeld;
+  }
+
+  names(kind: Kind): string[] {
+    return [...this.#listeners[kind].keys()];
+  }
+
+  /** How many would get a message here. */
+  audience(channel: string): number {
+    let count = this.#listeners.channel.get(channel)?.size ?? 0;
+    for (const [pattern, { size }] of this.#listeners.pattern) if (matches(pattern, channel)) count += size;
+    return count;
+  }
+
+  /** @param before - they take effect behind it. @returns the number of the session's subscriptions after each */
+  async join(session: Session, kind: Kind, names: readonly string[], before: Promise<unknown>): Promise<number[]> {
+    const feeds = [...new Set(names.flatMap((name) => this.#feedsOf(kind, name)))];
+    for (const feed of feeds) feed.hold();
+    try {
+      const now = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
+      const [since] = await Promise.all([now, before, ...feeds.map((feed) => feed.begun())]);
+      const { pattern: patterns } = this.#listeners;
+      if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
+        refuse(`ERR a node takes ${PATTERNS_MAX} different patterns: subscribe to channels instead`);
+      return names.map((name) => this.#add(session, kind, name, since?.revision ?? 0));
+    } finally {
+      for (const feed of feeds) feed.release();
+    }
+  }
+
+  #add(session: Session, kind: Kind, name: string, since: number): number {
+    if (!session.subscribed[kind].has(name) && !session.line.isClosed) {
+      const all = this.#listeners[kind];
+      all.set(name, (all.get(name) ?? new Map()).set(session, since));
+      session.subscribed[kind].add(name);
+      for (const feed of this.#feedsOf(kind, name)) feed.hold();
+      this.#counts.subscriptions++;
+      session.line.hold(SUBSCRIPTION_BYTES + name.length);
+    }
+    return session.subscriptions;
+  }
+
+  leave(session: Session, kind: Kind, name: string): void {
+    if (!session.subscribed[kind].delete(name)) return;
+    const listeners = this.#listeners[kind].get(name);
+    listeners?.delete(session);
+    if (listeners?.size === 0) this.#listeners[kind].delete(name);
+    for (const feed of this.#feedsOf(kind, name)) feed.release();
+    this.#counts.subscriptions--;
+    session.line.hold(-SUBSCRIPTION_BYTES - name.length);
+  }
+
+  leaveAll(session: Session): void {
+    for (const kind of ['channel', 'pattern'] as const)
+      for (const name of session.subscribed[kind]) this.leave(session, kind, name);
+  }
+
+  /** To the subscribers of this node; of patterns, to those that `isMeant`. */
+  deliver(
+    channel: string,
+    message: string,
+    isMeant: (pattern: string) => boolean,
+    revision = Number.POSITIVE_INFINITY,
+  ): void {
+    const send = (listeners: Listeners | undefined, ...head: string[]): void => {
+      if (listeners === undefined) return;
+      const items = [...head, channel, message].map(bulk);
+      const [resp2, resp3] = [push(false, items), push(true, items)];
+      for (const [session, since] of listeners) if (revision > since) session.line.push(session.resp3 ? resp3 : resp2);
+    };
+    send(this.#listeners.channel.get(channel), 'message');
+    for (const [pattern, listeners] of this.#listeners.pattern)
+      if (isMeant(pattern) && matches(pattern, channel)) send(listeners, 'pmessage', pattern);
+  }
+
+  #feedsOf(kind: Kind, name: string): Feed[] {
+    if (OF_SENTINEL.test(name)) return [];
+    return isAboutKeys(kind, name) ? [this.#messages, this.#changes] : [this.#messages];
+  }
+
+  #onMessage(change: RawChange): void {
+    const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
+    const end = 4 + value.readUInt32LE();
+    const [channel, message] = [value.toString('latin1', 4, end), value.toString('latin1', end)];
+    if (channel === ROLL_CALL) this.rollCall.hear(message);
+    else this.deliver(channel, message, () => true, this.#revisionOf(change));
+  }
+
+  #onChange(change: RawChange): void {
+    const isMeant = (pattern: string): boolean => this.events.isConfigured || pattern.startsWith('__');
+    this.events.tell(change, (channel, message) => this.deliver(channel, message, isMeant, this.#revisionOf(change)));
+  }
+
+  /** undefined: it may be that of another shard than the first. */
+  #revisionOf({ key, revision }: RawChange): number | undefined {
+    return this.#store.parts.shards.only !== undefined || equalBytes(key, FIRST_KEY) ? revision : undefined;
+  }
+
+  /** A broken connection is how a Redis client learns that it may have missed something. */
+  #onLost(feed: Feed, error: unknown): void {
+    this.#logger.warn('Redis subscribers cannot be served without a gap: closing their connections', { error });
+    for (const kind of ['channel', 'pattern'] as const) {
+      for (const [name, listeners] of this.#listeners[kind])
+        if (this.#feedsOf(kind, name).includes(feed)) for (const { line } of listeners.keys()) line.end();
+    }
+  }
+}

@@ -1,0 +1,47 @@
+// What the door knows of a command.
+import type { Need } from '../kv/access.js';
+import type { Answer, Reply } from './replies.js';
+import type { Words } from './request-reader.js';
+import type { Session } from './session.js';
+
+/**
+ * Commands of one connection are under way together only if they have the same lane, and that is not `alone`. `spread`: deletions of
+ * several keys, which are sent again after a split, and so would come behind later writes.
+ */
+export type Lane = 'read' | 'write' | 'spread' | 'publish' | 'subscribe' | 'alone';
+
+/** A command as the state machine runs it. */
+export interface Logged {
+  readonly words: Words;
+  readonly keys: Words;
+  /** What the door adds to a reply that is no error. */
+  readonly finish?: (reply: Reply) => Reply;
+}
+
+export interface Command {
+  /** Its words, the name included. Negative: at least so many. */
+  readonly arity: number;
+  /** Without one it asks nothing of the store, and answers at once. */
+  readonly lane?: Lane;
+  readonly needs?: (words: Words) => readonly Need[];
+  /** How it runs in the state machine. With `run` as well, that is for transactions. */
+  readonly logged?: (session: Session, words: Words) => Logged;
+  readonly run?: (session: Session, words: Words) => Answer;
+  /** Between MULTI and EXEC. Default: it is queued. */
+  readonly inMulti?: 'runs' | 'refused';
+}
+
+/** By name in small letters; `client|id` for a subcommand. */
+export type Commands = Readonly<Record<string, Command>>;
+
+const OPEN = new Uint8Array(0);
+export const READS_ALL = (): Need[] => [{ right: 'read', keys: { first: OPEN, end: OPEN } }];
+export const WRITES_ALL = (): Need[] => [{ right: 'write', keys: { first: OPEN, end: OPEN } }];
+
+export function wordAt(words: Words, at: number): Buffer {
+  return words[at] ?? Buffer.alloc(0);
+}
+
+export function finished({ finish }: Logged, reply: Reply = ''): Reply {
+  return finish === undefined || reply.startsWith('-') ? reply : finish(reply);
+}

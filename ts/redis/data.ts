@@ -1,0 +1,190 @@
+// Commands about keys. native/core/src/redis says what they mean; here is where their keys stand, and the ways around the log.
+import { EraftError } from '../base/errors.js';
+import { LIMITS, MiB } from '../base/limits.js';
+import { needOfKey } from '../kv/access.js';
+import { type Command, type Commands, wordAt } from './command.js';
+import { type Answer, array, bulk, integer, integerIn, nil, OK, type Reply, refuse, textOf } from './replies.js';
+import type { Words } from './request-reader.js';
+import type { Session } from './session.js';
+import { isPossibleKey } from './store.js';
+
+/** Of MGET and KEYS. */
+export const REPLY_BYTES_MAX = 64 * MiB;
+
+const FIRST = (words: Words): Words => words.slice(1, 2);
+const TWO = (words: Words): Words => words.slice(1, 3);
+const ALL = (words: Words): Words => words.slice(1);
+const PAIRS = (words: Words): Words => words.filter((_, i) => i % 2 === 1);
+
+function writes(arity: number, keysOf = FIRST, right: 'read' | 'write' = 'write'): Command {
+  return {
+    arity,
+    lane: 'write',
+    needs: (words) => keysOf(words).map((key) => needOfKey(right, key)),
+    logged: (_, words) => ({ words, keys: keysOf(words) }),
+  };
+}
+
+/** A read that passes through the log, which alone knows the time. */
+const asks = (arity: number): Command => writes(arity, FIRST, 'read');
+
+function reads(arity: number, run: (session: Session, words: Words) => Answer): Command {
+  return { ...writes(arity, ALL, 'read'), lane: 'read', run };
+}
+
+function readsOne(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
+  return reads(2, ({ shared, resp3 }, words) => {
+    const key = wordAt(words, 1);
+    return isPossibleKey(key) ? shared.store.get(key).then((value) => reply(value, resp3)) : reply(undefined, resp3);
+  });
+}
+
+const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
+  value === undefined ? nil(resp3) : bulk(textOf(value));
+
+export const GET = readsOne(valueReply);
+
+/** A GET that keeps its place among writes, by being one. */
+export async function getAmongWrites({ shared: { store }, resp3 }: Session, words: Words): Promise<Reply> {
+  const result = await store.run({ commands: [words], keys: FIRST(words), resp3 }).catch((error) => {
+    if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
+  });
+  if (result?.isLeftOut === false) return result.replies().join('');
+  const entry = result && (await store.getEntry(wordAt(words, 1)));
+  if (result !== undefined && entry !== undefined && entry.revision < result.revision)
+    return valueReply(entry.value, resp3);
+  return refuse('TRYAGAIN the value was not read in its place among the writes of this connection');
+}
+
+function set(session: Session, words: Words): Answer {
+  const [key, value] = [wordAt(words, 1), wordAt(words, 2)];
+  const isPlain = words.length === 3 && isPossibleKey(key) && value.length <= LIMITS.valueBytesMax;
+  return isPlain ? session.shared.store.put(key, value).then(() => OK) : session.log({ words, keys: [key] });
+}
+
+function byShard({ shared }: Session, keys: Words): Words[] {
+  const groups = new Map<number, Buffer[]>();
+  for (const key of keys.filter(isPossibleKey)) {
+    const { group } = shared.store.parts.shards.of(key);
+    if (!groups.get(group)?.push(key)) groups.set(group, [key]);
+  }
+  return [...groups.values()];
+}
+
+const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
+  EraftError.is(error) && codes.includes(error.code);
+
+/** The keys of each shard at one moment, as far as one answer holds them. */
+async function readEach(session: Session, keys: Words, found: (key: Buffer, value: Uint8Array) => void): Promise<void> {
+  const read = async (some: Words): Promise<void> => {
+    try {
+      const entries = await session.shared.store.getMany(some);
+      for (const [i, entry] of entries.entries()) if (entry !== undefined) found(wordAt(some, i), entry.value);
+    } catch (error) {
+      if (hasCode(error, 'ERAFT_CROSS_SHARD')) return await readEach(session, some, found);
+      if (
+        some.length === 1 ||
+        session.line.isClosed ||
+        !hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')
+      )
+        throw error;
+      await read(some.slice(0, some.length >> 1));
+      await read(some.slice(some.length >> 1));
+    }
+  };
+  await Promise.all(byShard(session, keys).map(read));
+}
+
+/** For a reply that takes many reads: counts what is held for it meanwhile. */
+export async function gathering(
+  { line }: Session,
+  gather: (keep: (bytes: Uint8Array) => Reply) => Promise<Reply>,
+): Promise<Reply> {
+  let [held, isOver] = [0, false];
+  try {
+    return await gather((bytes) => {
+      if (held > REPLY_BYTES_MAX || line.isClosed || isOver)
+        refuse(`ERR the reply would be larger than ${REPLY_BYTES_MAX} bytes: ask for less`);
+      const reply = bulk(textOf(bytes));
+      held += reply.length;
+      line.hold(reply.length);
+      return reply;
+    });
+  } finally {
+    isOver = true;
+    line.hold(-held);
+  }
+}
+
+function getMany(session: Session, words: Words): Promise<Reply> {
+  return gathering(session, async (keep) => {
+    const values = new Map<Buffer, Reply>();
+    await readEach(session, ALL(words), (key, value) => values.set(key, keep(value)));
+    return array(ALL(words).map((key) => values.get(key) ?? nil(session.resp3)));
+  });
+}
+
+async function exists(session: Session, words: Words): Promise<Reply> {
+  let count = 0;
+  await readEach(session, ALL(words), () => count++);
+  return integer(count);
+}
+
+/** Shard by shard; again where one has split meanwhile. */
+async function remove(session: Session, words: Words): Promise<Reply> {
+  const parts = byShard(session, ALL(words)).map((keys) => {
+    const part = [wordAt(words, 0), ...keys];
+    return session
+      .log({ words: part, keys })
+      .catch((error) => (hasCode(error, 'ERAFT_CROSS_SHARD') ? remove(session, part) : Promise.reject(error)));
+  });
+  let count = 0;
+  for (const part of await Promise.allSettled(parts)) {
+    if (part.status === 'fulfilled') count += integerIn(part.value);
+    else if (parts.length === 1) throw part.reason;
+    else refuse(`UNCERTAIN the keys of some shards may have been deleted, but: ${part.reason.message}`);
+  }
+  return integer(count);
+}
+
+export const DATA: Commands = {
+  get: GET,
+  strlen: readsOne((value) => integer(value?.length ?? 0)),
+  type: readsOne((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
+  mget: reads(-2, getMany),
+  exists: reads(-2, exists),
+  touch: reads(-2, exists),
+  getrange: asks(4),
+  substr: asks(4),
+  ttl: asks(2),
+  pttl: asks(2),
+  expiretime: asks(2),
+  pexpiretime: asks(2),
+  set: { ...writes(-3), run: set },
+  setnx: writes(3),
+  setex: writes(4),
+  psetex: writes(4),
+  getset: writes(3),
+  getdel: writes(2),
+  getex: writes(-2),
+  mset: writes(-3, PAIRS),
+  msetnx: writes(-3, PAIRS),
+  append: writes(3),
+  setrange: writes(4),
+  incr: writes(2),
+  decr: writes(2),
+  incrby: writes(3),
+  decrby: writes(3),
+  incrbyfloat: writes(3),
+  del: { ...writes(-2, ALL), run: remove, lane: 'spread' },
+  unlink: { ...writes(-2, ALL), run: remove, lane: 'spread' },
+  delex: writes(-2),
+  rename: writes(3, TWO),
+  renamenx: writes(3, TWO),
+  copy: writes(-3, TWO),
+  expire: writes(-3),
+  pexpire: writes(-3),
+  expireat: writes(-3),
+  pexpireat: writes(-3),
+  persist: writes(2),
+};

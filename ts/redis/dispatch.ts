@@ -1,0 +1,96 @@
+// Which command a request is, whether it may run, and how.
+import { type Command, type Lane, wordAt } from './command.js';
+import { DATA, GET, getAmongWrites } from './data.js';
+import { GREETINGS, NO_AUTH } from './greetings.js';
+import { LISTINGS } from './listing.js';
+import { PUBSUB } from './pubsub.js';
+import { type Answer, nameOf, OK, refuse, textOf, wrongArity } from './replies.js';
+import { REQUEST_BYTES_MAX, type Words } from './request-reader.js';
+import { SCRIPTS } from './scripts.js';
+import { SENTINEL } from './sentinel.js';
+import type { Session } from './session.js';
+import { TRANSACTIONS } from './transaction.js';
+
+export const COMMANDS: ReadonlyMap<string, Command> = new Map(
+  [DATA, LISTINGS, TRANSACTIONS, SCRIPTS, PUBSUB, GREETINGS, SENTINEL].flatMap((commands) => Object.entries(commands)),
+);
+const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
+const BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
+const OF_LISTENERS = new Set(['subscribe', 'psubscribe', 'unsubscribe', 'punsubscribe', 'ping', 'quit', 'reset']);
+
+export interface Call {
+  readonly name: string;
+  /** undefined: there is no such command. */
+  readonly command: Command | undefined;
+  readonly words: Words;
+}
+
+export function callOf(words: Words): Call {
+  const first = nameOf(words[0]);
+  const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${nameOf(words[1])}` : first;
+  return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), words };
+}
+
+/** @param isAmongWrites - writes are under way, and others wait: as a read, a GET would hold these up for two round trips */
+export function laneOf(
+  { transaction, shared }: Session,
+  { command, words }: Call,
+  isAmongWrites: boolean,
+): Lane | undefined {
+  if (command?.lane === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+  if (transaction.isWatching || transaction.isMixed) return 'alone';
+  if (command === GET && isAmongWrites) return 'write';
+  if (command.lane === 'spread' && words.length === 2) return 'write';
+  // A message comes behind the writes that it may tell of. Within one shard the log sees to that.
+  if (command.lane === 'publish' && shared.store.parts.shards.only !== undefined) return 'write';
+  return command.lane;
+}
+
+/** @throws RedisError, EraftError */
+export function answer(session: Session, call: Call, lane: Lane | undefined): Answer {
+  const { transaction } = session;
+  const { words } = call;
+  let command: Command;
+  try {
+    command = admitted(session, call);
+  } catch (error) {
+    transaction.fail();
+    throw error;
+  }
+  if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, words);
+  if (command === GET && lane === 'write') return getAmongWrites(session, words);
+  const { run, logged } = command;
+  if (logged !== undefined && (run === undefined || transaction.isWatching)) {
+    const request = logged(session, words);
+    if (run === undefined || transaction.watchedAmong(request.keys)?.length) return session.log(request);
+  }
+  return run?.(session, words) ?? OK;
+}
+
+function admitted(session: Session, { name, command, words }: Call): Command {
+  if (command === undefined) return unknown(words);
+  const { arity, needs } = command;
+  if (arity < 0 ? words.length < -arity : words.length !== arity) wrongArity(name);
+  if (session.caller === undefined && !BEFORE_AUTH.has(name)) refuse(NO_AUTH);
+  const refusal = needs && session.caller?.refusal(needs, words);
+  if (refusal !== undefined) throw refusal;
+  if (session.onlyListens && !OF_LISTENERS.has(name))
+    refuse(
+      `ERR Can't execute '${name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
+    );
+  if (command.inMulti === 'refused' && session.transaction.isOpen)
+    refuse('ERR Command not allowed inside a transaction');
+  return command;
+}
+
+function unknown(words: Words): never {
+  if (words.length === 0) refuse(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
+  const quoted = (word: Buffer): string => `'${textOf(word.subarray(0, 128))}'`;
+  const first = nameOf(words[0]);
+  if (WITH_SUBCOMMANDS.has(first))
+    return words.length === 1
+      ? wrongArity(first)
+      : refuse(`ERR unknown subcommand ${quoted(wordAt(words, 1))}. See docs/redis.md.`);
+  const args = words.slice(1, 8).map((word) => `${quoted(word)} `);
+  return refuse(`ERR unknown command ${quoted(wordAt(words, 0))}, with args beginning with: ${args.join('')}`);
+}

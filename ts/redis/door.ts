@@ -1,0 +1,150 @@
+// ts/redis: the door for clients of Redis.
+//
+// In:   RESP2 and RESP3 on a port of its own. Out: reads, writes and watches over a LocalLink, like those of any client.
+// Not:  what a data command or a script does: native/core/src/redis says that, in the state machine.
+// May import: ts/client, ts/kv and below.
+// Start here, then connection.ts (order and limits), dispatch.ts (the commands). docs/redis.md is for users.
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { systemClock } from '../base/clock.js';
+import { MiB } from '../base/limits.js';
+import type { Logger } from '../base/logger.js';
+import { LocalLink } from '../client/local-link.js';
+import { type HostPort, hostPortOf, isWildcard } from '../transport/address.js';
+import { Broker } from './broker.js';
+import { Connection } from './connection.js';
+import type { DoorStatus } from './other-doors.js';
+import { Recent } from './recent.js';
+import { Sentinel } from './sentinel.js';
+import type { RedisCounts, RedisService, Shared } from './session.js';
+import { RedisStore } from './store.js';
+
+export type { RedisCounts, RedisService };
+
+const SCRIPTS_BYTES_MAX = 16 * MiB;
+const CURSORS_BYTES_MAX = 8 * MiB;
+const KEEP_ALIVE_MS = 60_000;
+
+export interface RedisAddresses {
+  readonly listen: HostPort;
+  /** What SENTINEL tells. Default: `listen`; for a wildcard, with the host that other clients are told. */
+  readonly advertise?: string | undefined;
+}
+
+export interface RedisDoorOptions extends RedisAddresses {
+  readonly connectionsMax: number;
+  /** Requests, replies and subscriptions of all connections. Beyond it, the one that holds most is closed. */
+  readonly heldBytesMax: number;
+  readonly drainMs: number;
+  readonly logger: Logger;
+}
+
+export class RedisDoor {
+  readonly counts: RedisCounts = {
+    connections: 0,
+    opened: 0,
+    dropped: 0,
+    commands: 0,
+    errors: 0,
+    subscriptions: 0,
+    heldBytes: 0,
+  };
+  readonly #options: RedisDoorOptions;
+  readonly #clock = systemClock({ keepAlive: false });
+  readonly #connections = new Set<Connection>();
+  readonly #server = createServer({
+    noDelay: true,
+    allowHalfOpen: true,
+    keepAlive: true,
+    keepAliveInitialDelay: KEEP_ALIVE_MS,
+  });
+  #port = 0;
+  #shared: Shared | undefined;
+  #stopListening: (() => void) | undefined;
+
+  constructor(options: RedisDoorOptions) {
+    this.#options = options;
+    this.#server.on('connection', (socket) => this.#accept(socket));
+  }
+
+  /** Until `serve`, clients hear LOADING. @throws the error of the operating system */
+  async listen(): Promise<void> {
+    await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
+    this.#port = (this.#server.address() as AddressInfo).port;
+    this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
+  }
+
+  /** Where it listens. */
+  get address(): string {
+    return this.#addressAt(this.#options.listen.host);
+  }
+
+  serve(service: RedisService): void {
+    const { logger, listen, advertise } = this.#options;
+    const { counts } = this;
+    const store = new RedisStore({ link: new LocalLink(service) });
+    const broker = new Broker(service, store, counts, logger);
+    const sentinel = new Sentinel(service, broker);
+    const [scripts, cursors] = [new Recent(SCRIPTS_BYTES_MAX), new Recent(CURSORS_BYTES_MAX)];
+    this.#shared = {
+      service,
+      store,
+      broker,
+      sentinel,
+      scripts,
+      cursors,
+      sessions: new Set(),
+      counts,
+      clock: this.#clock,
+      logger,
+    };
+    const told = isWildcard(listen.host) ? hostPortOf(service.status().address) : null;
+    const redisAddress = advertise ?? this.#addressAt((told ?? listen).host);
+    service.addToStatus((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
+    this.#stopListening = service.onLeaderChange(() => {
+      sentinel.onLeaderChange().catch((error) => logger.warn('cannot tell Redis clients of the new leader', { error }));
+    });
+  }
+
+  /** Answers what is under way, for `drainMs` at most. */
+  async close(): Promise<void> {
+    this.#stopListening?.();
+    this.#shared?.service.addToStatus(() => ({}));
+    const closed = once(this.#server.close(), 'close');
+    for (const connection of this.#connections) connection.end();
+    const late = this.#clock.after(this.#options.drainMs, () => {
+      for (const connection of this.#connections) connection.destroy();
+    });
+    await closed;
+    late.cancel();
+    await this.#shared?.store.close({ timeoutMs: 1 });
+  }
+
+  #addressAt(host: string): string {
+    return `${host.includes(':') ? `[${host}]` : host}:${this.#port}`;
+  }
+
+  #accept(socket: Socket): void {
+    socket.on('error', () => undefined); // it closes
+    if (this.#shared === undefined || this.#connections.size >= this.#options.connectionsMax) {
+      const why =
+        this.#shared === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
+      this.counts.dropped++;
+      socket.end(`-${why}\r\n`, () => socket.destroy());
+      return;
+    }
+    const connection = new Connection(socket, this.#shared, () => this.#makeRoom());
+    this.counts.connections = this.#connections.add(connection).size;
+    socket.on('close', () => {
+      this.#connections.delete(connection);
+      this.counts.connections--;
+    });
+  }
+
+  #makeRoom(): void {
+    while (this.counts.heldBytes > this.#options.heldBytesMax) {
+      const largest = [...this.#connections].reduce((a, b) => (b.heldBytes > a.heldBytes ? b : a));
+      largest.drop('all of them together hold too much memory, and this one holds most');
+    }
+  }
+}

@@ -1,0 +1,57 @@
+// What a change is called in keyspace notifications, and `notify-keyspace-events`.
+import type { RawChange } from '../client/history.js';
+import { CHANGE } from '../proto/change-frames.js';
+import { refuse, textOf } from './replies.js';
+
+/** Each with the letter of its class in front. */
+const BY_KIND: Readonly<Record<number, string[]>> = {
+  [CHANGE.put]: ['$set'],
+  [CHANGE.delete]: ['gdel'],
+  [CHANGE.touch]: ['gexpire'],
+};
+/** `Event` in native/core/src/redis/mod.rs. */
+const BY_CAUSE: Readonly<Record<number, string[]>> = {
+  1: ['xexpired'],
+  2: ['$set', 'gexpire'],
+  3: ['$incrby'],
+  4: ['$incrbyfloat'],
+  5: ['$append'],
+  6: ['$setrange'],
+  7: ['grename_from'],
+  8: ['grename_to'],
+  9: ['gcopy_to'],
+  10: ['gpersist'],
+};
+const CLASSES = 'g$lshzxetd';
+const LETTERS = [...`${CLASSES}nKEm`];
+
+export const KEY_CHANGES = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch);
+export const EVENT_PREFIX = '__key';
+
+export class KeyspaceEvents {
+  /** Until then everything is told, to those who ask for it by name: so a client that goes on at another node misses no setting. */
+  isConfigured = false;
+  #letters = `${CLASSES}KE`;
+
+  get setting(): string {
+    return this.#letters.replace(CLASSES, 'A');
+  }
+
+  /** @throws RedisError */
+  configure(setting: string): void {
+    const given = new Set(setting);
+    if (given.delete('A')) for (const letter of CLASSES) given.add(letter);
+    const known = LETTERS.filter((letter) => given.has(letter));
+    if (known.length < given.size) refuse(`ERR CONFIG SET failed: the classes of events are A${LETTERS.join('')}`);
+    this.#letters = known.join('');
+    this.isConfigured = true;
+  }
+
+  tell({ kind, cause, key }: RawChange, publish: (channel: string, message: string) => void): void {
+    for (const event of BY_CAUSE[cause] ?? BY_KIND[kind] ?? []) {
+      if (!this.#letters.includes(event.charAt(0))) continue;
+      if (this.#letters.includes('K')) publish(`__keyspace@0__:${textOf(key)}`, event.slice(1));
+      if (this.#letters.includes('E')) publish(`__keyevent@0__:${event.slice(1)}`, textOf(key));
+    }
+  }
+}

@@ -1,0 +1,91 @@
+// The commands of publishers and subscribers. For access, a channel counts as the key of that name.
+import { rangeOf } from '../client/range.js';
+import { needOfKey, OBSERVE } from '../kv/access.js';
+import { isAboutKeys, type Kind } from './broker.js';
+import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
+import { demandPattern, matches, prefixOf } from './glob.js';
+import { array, bulk, bytesOf, integer, nil, push, textOf } from './replies.js';
+
+function subscribes(word: string, kind: Kind): Command {
+  return {
+    arity: -2,
+    lane: 'subscribe',
+    inMulti: 'refused',
+    needs: (words) =>
+      words.slice(1).flatMap((name) => {
+        if (isAboutKeys(kind, textOf(name))) return READS_ALL();
+        return kind === 'channel'
+          ? needOfKey('read', name)
+          : { right: 'read', keys: rangeOf({ prefix: bytesOf(prefixOf(textOf(name))) }) };
+      }),
+    async run(session, words) {
+      const names = words.slice(1).map(textOf);
+      if (kind === 'pattern') names.forEach(demandPattern);
+      const joined = session.shared.broker.join(session, kind, names, session.subscribing);
+      session.subscribing = joined.catch(() => undefined);
+      const counts = await joined;
+      return names.map((name, i) => push(session.resp3, [bulk(word), bulk(name), integer(counts[i] ?? 0)])).join('');
+    },
+  };
+}
+
+function unsubscribes(word: string, kind: Kind): Command {
+  return {
+    arity: -1,
+    inMulti: 'refused',
+    run(session, words) {
+      const names = words.length > 1 ? words.slice(1).map(textOf) : [...session.subscribed[kind]];
+      const confirm = (name: string): string => push(session.resp3, [bulk(word), name, integer(session.subscriptions)]);
+      const replies = names.map((name) => {
+        session.shared.broker.leave(session, kind, name);
+        return confirm(bulk(name));
+      });
+      return replies.join('') || confirm(nil(session.resp3));
+    },
+  };
+}
+
+export const PUBSUB: Commands = {
+  subscribe: subscribes('subscribe', 'channel'),
+  psubscribe: subscribes('psubscribe', 'pattern'),
+  unsubscribe: unsubscribes('unsubscribe', 'channel'),
+  punsubscribe: unsubscribes('punsubscribe', 'pattern'),
+  publish: {
+    arity: 3,
+    lane: 'publish',
+    needs: (words) => [needOfKey('write', wordAt(words, 1))],
+    logged: ({ shared }, words) => ({
+      words,
+      keys: [],
+      finish: () => integer(shared.broker.audience(textOf(words[1]))),
+    }),
+  },
+  'pubsub|numsub': {
+    arity: -2,
+    lane: 'read',
+    needs: (words) => words.slice(2).map((channel) => needOfKey('read', channel)),
+    async run({ shared }, words) {
+      const channels = words.slice(2).map(textOf);
+      const counts = await shared.broker.rollCall.count(channels);
+      return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
+    },
+  },
+  'pubsub|numpat': {
+    arity: 2,
+    needs: () => [OBSERVE],
+    run: ({ shared }) => integer(shared.broker.names('pattern').length),
+  },
+  'pubsub|channels': {
+    arity: -2,
+    needs: READS_ALL,
+    run({ shared }, words) {
+      const pattern = words.length > 2 ? demandPattern(textOf(words[2])) : '*';
+      return array(
+        shared.broker
+          .names('channel')
+          .filter((name) => matches(pattern, name))
+          .map(bulk),
+      );
+    },
+  },
+};

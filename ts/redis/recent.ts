@@ -1,0 +1,35 @@
+const ENTRY_BYTES = 256;
+
+/** Bytes by name. What was not used for longest gives way. */
+export class Recent {
+  readonly #entries = new Map<string, Buffer>();
+  readonly #bytesMax: number;
+  #bytes = 0;
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax;
+  }
+
+  get(name: string): Buffer | undefined {
+    const found = this.#entries.get(name);
+    if (found !== undefined && this.#entries.delete(name)) this.#entries.set(name, found);
+    return found;
+  }
+
+  /** Keeps a copy, unless the name is known. */
+  add(name: string, bytes: Uint8Array): void {
+    if (this.get(name) !== undefined) return;
+    this.#entries.set(name, Buffer.from(new Uint8Array(bytes).buffer));
+    this.#bytes += ENTRY_BYTES + bytes.length;
+    for (const [oldest, { length }] of this.#entries) {
+      if (this.#bytes <= this.#bytesMax) break;
+      this.#entries.delete(oldest);
+      this.#bytes -= ENTRY_BYTES + length;
+    }
+  }
+
+  clear(): void {
+    this.#entries.clear();
+    this.#bytes = 0;
+  }
+}

@@ -1,0 +1,74 @@
+// Replies as they are sent. In this room, bytes that are compared or sent are strings with one character for each byte.
+import { EraftError } from '../base/errors.js';
+
+/** RESP. */
+export type Reply = string;
+export type Answer = Reply | Promise<Reply>;
+
+export const OK: Reply = '+OK\r\n';
+
+export function textOf(bytes: Uint8Array | undefined): string {
+  if (bytes === undefined) return '';
+  return (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)).toString(
+    'latin1',
+  );
+}
+
+export const bytesOf = (text: string): Buffer => Buffer.from(text, 'latin1');
+/** Of a command or an option. */
+export const nameOf = (word: Buffer | undefined): string => word?.toString('latin1', 0, 128).toLowerCase() ?? '';
+
+export const integer = (number: number): Reply => `:${number}\r\n`;
+export const integerIn = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
+export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
+export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
+export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;
+export const push = (resp3: boolean, items: readonly Reply[]): Reply =>
+  `${resp3 ? '>' : '*'}${items.length}\r\n${items.join('')}`;
+
+export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Reply {
+  const pairs = Object.entries(fields).map(([name, value]) => bulk(name) + value);
+  return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
+}
+
+/** Its message begins with a word in capitals, by which clients tell errors apart. */
+export class RedisError extends Error {}
+
+export function refuse(why: string): never {
+  throw new RedisError(why);
+}
+
+export const SYNTAX = 'ERR syntax error';
+
+export function wrongArity(name: string): never {
+  return refuse(`ERR wrong number of arguments for '${name}' command`);
+}
+
+export function parseInteger(word: Buffer | undefined): number {
+  const text = nameOf(word);
+  return /^(0|-?[1-9]\d{0,18})$/.test(text) ? Number(text) : refuse('ERR value is not an integer or out of range');
+}
+
+/** undefined: it is a defect, and no answer. */
+export function errorReply(error: unknown): Reply | undefined {
+  const line = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
+  if (error instanceof RedisError) return line(error.message);
+  if (!EraftError.is(error)) return undefined;
+  return line(`${prefixOf(error)} ${textOf(Buffer.from(error.message))} (${error.code})`);
+}
+
+function prefixOf({ code, outcome, retryable }: EraftError): string {
+  if (outcome === 'unknown') return 'UNCERTAIN';
+  if (code === 'ERAFT_CROSS_SHARD') return 'CROSSSLOT';
+  if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
+  return retryable ? 'TRYAGAIN' : 'ERR';
+}
+
+/** Errors become replies. */
+export async function settled(answer: () => Answer): Promise<Reply> {
+  try {
+    return await answer();
+  } catch (error) {
+    return errorReply(error) ?? Promise.reject(error);
+  }
+}

@@ -1,0 +1,155 @@
+// From the bytes of a connection to requests.
+//
+// redis-parser decodes them. It was made for replies, and believes every length and depth. So it gets only whole requests whose
+// lengths were checked here. Inline commands, which people type, are no RESP.
+import Parser from 'redis-parser';
+import { KiB, LIMITS, MiB } from '../base/limits.js';
+import { bytesOf, refuse } from './replies.js';
+
+/** A command and its arguments. None: the request was too large, and was passed over. */
+export type Words = readonly Buffer[];
+
+export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
+/** What Redis takes for a length at all. */
+const WORDS_MAX = 2 ** 31 - 1;
+const WORD_BYTES_MAX = 512 * MiB;
+const LINE_BYTES_MAX = 64 * KiB;
+const DIGITS_MAX = 11;
+const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
+const NOTHING = Buffer.alloc(0);
+
+export class RequestReader {
+  readonly #parser: Parser;
+  /** What is not read yet ends where `#room` begins. Bytes are never overwritten: words are views of them. */
+  #bytes: Buffer = NOTHING;
+  #room = 0;
+  /** Where the request begins, and how far it is checked. That may be beyond what has come. */
+  #start = 0;
+  #at = 0;
+  /** Of the request; undefined before its first line. */
+  #wordsLeft: number | undefined;
+  #isTooLarge = false;
+  #words: Words = [];
+
+  constructor() {
+    this.#parser = new Parser({
+      returnBuffers: true,
+      returnReply: (words: Words) => {
+        this.#words = words;
+      },
+      returnError: (error) => broken(error.message),
+    });
+  }
+
+  get heldBytes(): number {
+    return this.#bytes.length + this.#room;
+  }
+
+  take(chunk: Buffer): void {
+    const from = Math.min(this.#isTooLarge ? this.#at : this.#start, this.#bytes.length);
+    const kept = this.#bytes.length - from;
+    const length = kept + chunk.length;
+    if (kept === 0) {
+      [this.#bytes, this.#room] = [chunk, 0];
+    } else if (chunk.length <= this.#room) {
+      this.#bytes = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset + from, length);
+      this.#room -= chunk.copy(this.#bytes, kept);
+    } else {
+      this.#bytes = Buffer.concat([this.#bytes.subarray(from), chunk], length + kept).subarray(0, length);
+      this.#room = kept;
+    }
+    this.#start -= from;
+    this.#at -= from;
+  }
+
+  /** undefined: no further one is whole. @throws RedisError when it is not the protocol: nothing more can be read then */
+  next(): Words | undefined {
+    while (this.#wordsLeft === undefined) {
+      if (this.#start === this.#bytes.length) {
+        this.take(NOTHING);
+        return undefined;
+      }
+      if (this.#bytes[this.#start] !== STAR) {
+        const words = this.#inline();
+        if (words?.length !== 0) return words;
+        continue;
+      }
+      const count = this.#length('multibulk', -WORDS_MAX, WORDS_MAX);
+      if (count === undefined) return undefined;
+      if (count > 0) this.#wordsLeft = count;
+      else this.#start = this.#at;
+    }
+    for (; this.#wordsLeft > 0; this.#wordsLeft--) {
+      if (this.#at >= this.#bytes.length) return undefined;
+      if (this.#bytes[this.#at] !== DOLLAR)
+        broken(`expected '$', got '${this.#bytes.toString('latin1', this.#at, this.#at + 1)}'`);
+      const length = this.#length('bulk', 0, WORD_BYTES_MAX);
+      if (length === undefined) return undefined;
+      this.#at += length + 2;
+      this.#isTooLarge ||= this.#at - this.#start > REQUEST_BYTES_MAX;
+    }
+    return this.#at > this.#bytes.length ? undefined : this.#decode();
+  }
+
+  #decode(): Words {
+    if (!this.#isTooLarge) this.#parser.execute(this.#bytes.subarray(this.#start, this.#at));
+    const words = this.#words;
+    this.#words = [];
+    this.#start = this.#at;
+    this.#wordsLeft = undefined;
+    this.#isTooLarge = false;
+    return words;
+  }
+
+  /** Passes a line with a number behind its first byte. */
+  #length(what: string, least: number, most: number): number | undefined {
+    const bytes = this.#bytes;
+    const isNegative = least < 0 && bytes[this.#at + 1] === MINUS;
+    const first = this.#at + (isNegative ? 2 : 1);
+    let number = 0;
+    for (let at = first; at + 1 < bytes.length; at++) {
+      if (at > first && bytes[at] === CR && bytes[at + 1] === LF) {
+        this.#at = at + 2;
+        return isNegative ? -number : number;
+      }
+      const digit = (bytes[at] ?? 0) - ZERO;
+      number = 10 * number + digit;
+      if (digit < 0 || digit > 9 || number > most || at - first > DIGITS_MAX) broken(`invalid ${what} length`);
+    }
+    return undefined;
+  }
+
+  #inline(): Words | undefined {
+    const end = this.#bytes.indexOf(LF, this.#at);
+    this.#at = end < 0 ? this.#bytes.length : end + 1;
+    if (this.#at - this.#start > LINE_BYTES_MAX) broken('too big inline request');
+    if (end < 0) return undefined;
+    const line = this.#bytes.toString('latin1', this.#start, end);
+    this.#start = this.#at;
+    // A web page can make a browser send commands as the body of a request.
+    if (/^(post|host:) /i.test(line)) broken('this port speaks the Redis protocol, not HTTP');
+    return Array.from(line.matchAll(WORD), unquoted).map(bytesOf);
+  }
+}
+
+const WORD = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
+const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
+
+function unquoted([word, double, single]: RegExpMatchArray): string {
+  if (single !== undefined) return single.replaceAll("\\'", "'");
+  if (double === undefined) return /^["']/.test(word) ? broken('unbalanced quotes in request') : word;
+  return double.replaceAll(/\\(x[\da-fA-F]{2}|.)/g, (_, sign: string) =>
+    sign.length > 1 ? String.fromCharCode(Number(`0${sign}`)) : (ESCAPES[sign] ?? sign),
+  );
+}
+
+function broken(why: string): never {
+  return refuse(`ERR Protocol error: ${why}`);
+}
+
+/** What keeping them costs, about. */
+export function weightOf(words: Words): number {
+  let bytes = 0;
+  for (const word of words) bytes += 128 + word.length;
+  return bytes;
+}

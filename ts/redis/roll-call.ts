@@ -1,0 +1,69 @@
+// PUBSUB NUMSUB over all nodes: socket.io waits for as many servers as it tells. Question and answers are messages themselves.
+import { randomUUID } from 'node:crypto';
+import type { Feed } from './feed.js';
+import { doorsOf } from './other-doors.js';
+import { bytesOf, refuse } from './replies.js';
+import type { RedisService } from './session.js';
+import type { RedisStore } from './store.js';
+
+/** Its messages: `ask ID CHANNEL…`, the channels in hex, and `tell ID NODE COUNT…`. */
+export const ROLL_CALL = '\0eraft:numsub';
+/** A node that has not answered by then is not counted. */
+const WAIT_MS = 2_000;
+
+export class RollCall {
+  readonly #service: RedisService;
+  readonly #store: RedisStore;
+  readonly #feed: Feed;
+  readonly #countHere: (channel: string) => number;
+  readonly #open = new Map<string, (told: number[]) => void>();
+
+  constructor(service: RedisService, store: RedisStore, feed: Feed, countHere: (channel: string) => number) {
+    this.#service = service;
+    this.#store = store;
+    this.#feed = feed;
+    this.#countHere = countHere;
+  }
+
+  async count(channels: readonly string[]): Promise<number[]> {
+    const others = (await doorsOf(this.#service)).filter((door) => !door.isOwn && door.hasSubscribers);
+    const awaited = new Set(others.map(({ node }) => node));
+    let sums = channels.map(this.#countHere);
+    if (awaited.size === 0) return sums;
+    const id = randomUUID();
+    let end = (): void => undefined;
+    const ended = new Promise<void>((resolve) => {
+      end = resolve;
+    });
+    this.#open.set(id, ([node = 0, ...counts]) => {
+      if (awaited.delete(node)) sums = sums.map((sum, i) => sum + ((counts[i] ?? 0) >>> 0));
+      if (awaited.size === 0) end();
+    });
+    this.#feed.hold();
+    try {
+      await this.#feed.begun();
+      await this.#say(['ask', id, ...channels.map((channel) => bytesOf(channel).toString('hex'))]);
+      const timer = this.#store.parts.clock.after(WAIT_MS, end);
+      await ended;
+      timer.cancel();
+      return sums;
+    } finally {
+      this.#feed.release();
+      this.#open.delete(id);
+    }
+  }
+
+  hear(message: string): void {
+    const [what, id = '', ...rest] = message.split(' ');
+    if (what === 'tell') this.#open.get(id)?.(rest.map(Number));
+    if (what !== 'ask' || this.#open.has(id)) return;
+    const counts = rest.map((channel) => this.#countHere(Buffer.from(channel, 'hex').toString('latin1')));
+    this.#say(['tell', id, this.#service.replica, ...counts]).catch(() => undefined); // who has asked waits no longer than WAIT_MS
+  }
+
+  async #say(words: readonly (string | number)[]): Promise<void> {
+    const commands = [['publish', ROLL_CALL, words.join(' ')].map(bytesOf)];
+    const result = await this.#store.run({ commands, keys: [], resp3: false });
+    if (result.replies()[0]?.startsWith('-')) refuse('ERR too many channels: ask for fewer');
+  }
+}

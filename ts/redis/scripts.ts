@@ -1,0 +1,59 @@
+// EVAL and its relatives. The log gets the source each time, so no replica ever lacks a script. Names are known to the node that was
+// told them; another one says NOSCRIPT, and clients send the source again, as after a failover of Redis.
+import { createHash } from 'node:crypto';
+import { ADMIN } from '../kv/access.js';
+import { type Command, type Commands, READS_ALL, WRITES_ALL, wordAt } from './command.js';
+import { array, bytesOf, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
+import type { Session } from './session.js';
+
+/** At once, before it is compiled: an EVALSHA may be right behind. */
+function remember({ shared }: Session, source: Buffer): Buffer {
+  shared.scripts.add(createHash('sha1').update(source).digest('hex'), source);
+  return source;
+}
+
+function recall({ shared }: Session, name: Buffer): Buffer {
+  return shared.scripts.get(nameOf(name)) ?? refuse('NOSCRIPT No matching script. Please use EVAL.');
+}
+
+function evaluates(name: 'eval' | 'eval_ro', sourceOf: typeof recall): Command {
+  const word = bytesOf(name);
+  return {
+    arity: -3,
+    lane: 'write',
+    needs: name === 'eval' ? WRITES_ALL : READS_ALL, // it can reach keys that it does not name
+    logged: (session, words) => ({
+      words: [word, sourceOf(session, wordAt(words, 1)), ...words.slice(2)],
+      keys: words.slice(3, 3 + Math.max(0, parseInteger(words[2]))),
+    }),
+  };
+}
+
+export const SCRIPTS: Commands = {
+  eval: evaluates('eval', remember),
+  eval_ro: evaluates('eval_ro', remember),
+  evalsha: evaluates('eval', recall),
+  evalsha_ro: evaluates('eval_ro', recall),
+  'script|load': {
+    arity: 3,
+    lane: 'write',
+    needs: READS_ALL,
+    logged(session, words) {
+      remember(session, wordAt(words, 2));
+      return { words, keys: [] };
+    },
+  },
+  'script|exists': {
+    arity: -3,
+    run: ({ shared }, words) => array(words.slice(2).map((name) => integer(shared.scripts.get(nameOf(name)) ? 1 : 0))),
+  },
+  'script|flush': {
+    arity: -2,
+    needs: () => [ADMIN],
+    run({ shared }) {
+      shared.scripts.clear();
+      return OK;
+    },
+  },
+  'script|kill': { arity: 2, run: () => refuse('NOTBUSY No scripts in execution right now.') },
+};

@@ -1,0 +1,168 @@
+// MULTI, EXEC and WATCH. The door queues the commands; the state machine runs them as one.
+//
+// SAFETY: EXEC runs only if what the connection has read of its watched keys is still true.
+// Claim:   each watched key is the same at WATCH, at each later command that names it, and at EXEC.
+// Why:     all of these pass through the log and compare the key's stamp. Revisions never repeat, so only "absent" can come back, and
+//          who has seen the key in between has spoiled the transaction.
+// Rests:   while keys are watched, the commands of a connection run one at a time (dispatch.ts).
+// Checked: test/redis/commands.test.ts
+import { needOfKey } from '../kv/access.js';
+import { type Command, type Commands, finished, type Logged } from './command.js';
+import { type Answer, array, bytesOf, OK, type Reply, refuse, settled, textOf } from './replies.js';
+import { REQUEST_BYTES_MAX, type Words, weightOf } from './request-reader.js';
+import type { Session } from './session.js';
+import { isPossibleKey } from './store.js';
+
+const WATCH = bytesOf('watch');
+const STAMP_BYTES = 16;
+
+type Queued = readonly [command: Command, words: Words];
+
+export class Transaction {
+  readonly #session: Session;
+  readonly #watched = new Map<string, string>();
+  #queue: Queued[] | undefined;
+  #queuedBytes = 0;
+  #heldBytes = 0;
+  #hasFailed = false;
+  #isSpoiled = false;
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  get isOpen(): boolean {
+    return this.#queue !== undefined;
+  }
+
+  get isWatching(): boolean {
+    return this.#watched.size > 0;
+  }
+
+  /** Has it commands that the door answers, behind the others? */
+  get isMixed(): boolean {
+    return this.#queue?.some(([command]) => command.logged === undefined) ?? false;
+  }
+
+  open(): Reply {
+    if (this.isOpen) refuse('ERR MULTI calls can not be nested');
+    this.#queue = [];
+    return OK;
+  }
+
+  add(command: Command, words: Words): Reply {
+    this.#queuedBytes += words.reduce((bytes, word) => bytes + 4 + word.length, 4);
+    if (this.#queuedBytes > REQUEST_BYTES_MAX) {
+      this.fail();
+      refuse(`ERR a transaction has at most ${REQUEST_BYTES_MAX} bytes: divide it`);
+    }
+    this.#queue?.push([command, words.map((word) => Buffer.from(word))]); // a view would keep all that came with it
+    this.#hold(weightOf(words));
+    return '+QUEUED\r\n';
+  }
+
+  /** A command was refused before it was queued. */
+  fail(): void {
+    this.#hasFailed = this.isOpen;
+  }
+
+  /** A watched key has changed. */
+  spoil(): void {
+    this.#isSpoiled = true;
+  }
+
+  discard(): Reply {
+    this.#queue = undefined;
+    this.#watched.clear();
+    this.#queuedBytes = 0;
+    this.#hasFailed = false;
+    this.#isSpoiled = false;
+    if (this.#heldBytes > 0) this.#hold(-this.#heldBytes);
+    return OK;
+  }
+
+  async watch(given: Words): Promise<Reply> {
+    if (this.isOpen) refuse('ERR WATCH inside MULTI is not allowed');
+    const keys = given.filter((key) => isPossibleKey(key) && !this.#watched.has(textOf(key)));
+    try {
+      const result = await this.#session.shared.store.run({
+        commands: keys.map((key) => [WATCH, key]),
+        keys,
+        resp3: false,
+      });
+      for (const [i, reply] of result.replies().entries())
+        this.#watched.set(textOf(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
+    } catch (error) {
+      this.spoil(); // an EXEC may be on its way already
+      throw error;
+    }
+    this.#hold(weightOf(keys));
+    return OK;
+  }
+
+  watchedAmong(keys: Words): (readonly [string, string])[] | undefined {
+    if (!this.isWatching) return undefined;
+    return keys.map(textOf).flatMap((key) => {
+      const stamp = this.#watched.get(key);
+      return stamp === undefined ? [] : [[key, stamp] as const];
+    });
+  }
+
+  async exec(): Promise<Reply> {
+    const queue = this.#queue ?? refuse('ERR EXEC without MULTI');
+    const [watched, hasFailed, isSpoiled] = [[...this.#watched], this.#hasFailed, this.#isSpoiled];
+    const { resp3, shared } = this.#session;
+    const notRun = resp3 ? '_\r\n' : '*-1\r\n';
+    this.discard();
+    if (hasFailed) refuse('EXECABORT Transaction discarded because of previous errors.');
+    if (isSpoiled) return notRun;
+    const steps = queue.map((queued) => this.#stepOf(queued));
+    const logged = steps.filter((step) => typeof step !== 'function');
+    const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];
+    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true });
+    if (result.hasWatchedKeyChanged) return notRun;
+    const ofLog = result.replies().reverse();
+    const replies: Reply[] = [];
+    let room = REQUEST_BYTES_MAX;
+    for (const step of steps) {
+      if (typeof step !== 'function') replies.push(finished(step, ofLog.pop()));
+      else {
+        const reply = room > 0 ? await settled(step) : '-ERR not run: the reply is too large already\r\n';
+        room -= reply.length;
+        replies.push(reply);
+      }
+    }
+    return array(replies);
+  }
+
+  #stepOf([{ logged, run }, words]: Queued): Logged | (() => Answer) {
+    try {
+      return logged?.(this.#session, words) ?? (() => run?.(this.#session, words) ?? OK);
+    } catch (error) {
+      return () => Promise.reject(error);
+    }
+  }
+
+  #hold(bytes: number): void {
+    this.#heldBytes += bytes;
+    this.#session.line.hold(bytes);
+  }
+}
+
+export const TRANSACTIONS: Commands = {
+  multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
+  exec: { arity: 1, inMulti: 'runs', lane: 'write', run: ({ transaction }) => transaction.exec() },
+  discard: {
+    arity: 1,
+    inMulti: 'runs',
+    run: ({ transaction }) => (transaction.isOpen ? transaction.discard() : refuse('ERR DISCARD without MULTI')),
+  },
+  watch: {
+    arity: -2,
+    inMulti: 'runs',
+    lane: 'alone',
+    needs: (words) => words.slice(1).map((key) => needOfKey('read', key)),
+    run: ({ transaction }, words) => transaction.watch(words.slice(1)),
+  },
+  unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
+};
