@@ -18,7 +18,7 @@ import { untilQuiet } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
 import { measureInTurns } from '../lib/rounds.js';
 import { findRedis } from './redis-programs.js';
-import { startRedis } from './redis-system.js';
+import { startRedis, startRedisDoor } from './redis-system.js';
 import { CONNECTIONS, PIPELINES, type RedisBenchSystem, type Row, startEraft, VALUE_BYTES, WORKS } from './systems.js';
 import { type RedisRow, redisRow, renderRows } from './table.js';
 
@@ -48,6 +48,8 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
   const systems = [
     await startEraft(context, 'eraft', 1),
     await startEraft(context, 'eraft-3', 3),
+    await startRedisDoor(context, programs, 'eraft-resp', 1),
+    await startRedisDoor(context, programs, 'eraft-3-resp', 3),
     await startRedis(context, programs),
   ];
   for (const system of systems) await system.fill(options.keys);
@@ -57,7 +59,7 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
   process.stdout.write(
     `\neraft ${versions.eraft} (one replica; eraft-3: three) beside redis ${versions.redis} (one, appendfsync always, log not rewritten)\n` +
       `${renderMachine(report.machine)}\n${renderRows(measured)}` +
-      `\nmedians of ${rounds} rounds of ${seconds} s, ${keys} keys chosen at random, values of ${VALUE_BYTES} B; loaded with eraft bench and redis-benchmark\n`,
+      `\nmedians of ${rounds} rounds of ${seconds} s, ${keys} keys chosen at random, values of ${VALUE_BYTES} B; loaded with eraft bench; redis and -resp with redis-benchmark\n`,
   );
   writeJson(options.json, { ...report, versions, rounds, seconds, rows: measured });
   return 0;

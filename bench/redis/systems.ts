@@ -19,7 +19,9 @@ export interface Row {
   readonly keys: number;
 }
 
-export const SYSTEMS = ['eraft', 'eraft-3', 'redis'] as const;
+/** `resp`: through the Redis protocol, loaded by redis-benchmark. */
+export const OURS = ['eraft', 'eraft-3', 'eraft-resp', 'eraft-3-resp'] as const;
+export const SYSTEMS = [...OURS, 'redis'] as const;
 export type SystemName = (typeof SYSTEMS)[number];
 
 export interface RedisBenchSystem {

@@ -2,13 +2,13 @@
 import type { LoadFigures } from '../lib/eraft-load.js';
 import { figure, ratio, table, times } from '../lib/report.js';
 import type { Measured } from '../lib/rounds.js';
-import { type Row, SYSTEMS, type SystemName } from './systems.js';
+import { OURS, type Row, SYSTEMS, type SystemName } from './systems.js';
 
 export interface RedisRow extends Row {
   readonly connections: number;
   readonly systems: Readonly<Record<SystemName, LoadFigures>>;
   /** Over redis, figure by figure. */
-  readonly ratios: Readonly<Record<'eraft' | 'eraft-3', LoadRatios>>;
+  readonly ratios: Readonly<Record<(typeof OURS)[number], LoadRatios>>;
   /** Every measurement that the medians above are taken from. */
   readonly rounds: Readonly<Record<string, readonly LoadFigures[]>>;
 }
@@ -34,14 +34,17 @@ export function redisRow(
     if (found === undefined) throw new RangeError(`${name} was not measured`);
     return found;
   };
-  const [eraft, three, redis] = [median('eraft'), median('eraft-3'), median('redis')];
   return {
     ...row,
     connections,
-    systems: { eraft, 'eraft-3': three, redis },
-    ratios: { eraft: ratiosOf(eraft, redis), 'eraft-3': ratiosOf(three, redis) },
+    systems: byName(SYSTEMS, median),
+    ratios: byName(OURS, (name) => ratiosOf(median(name), median('redis'))),
     rounds: Object.fromEntries(SYSTEMS.map((name) => [name, measured[name]?.rounds ?? []])),
   };
+}
+
+function byName<N extends string, T>(names: readonly N[], of: (name: N) => T): Record<N, T> {
+  return Object.fromEntries(names.map((name) => [name, of(name)])) as Record<N, T>;
 }
 
 const HEADER = ['work', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
@@ -49,8 +52,7 @@ const HEADER = ['work', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU
 export function renderRows(rows: readonly RedisRow[]): string {
   const lines = rows.flatMap(({ work, connections, pipeline, systems, ratios }) => [
     ...SYSTEMS.map((name) => [work, `${connections} × ${pipeline}`, name, ...cells(systems[name], figure)]),
-    ['', '', 'eraft / redis', ...cells(ratios.eraft, times)],
-    ['', '', 'eraft-3 / redis', ...cells(ratios['eraft-3'], times)],
+    ...OURS.map((name) => ['', '', `${name} / redis`, ...cells(ratios[name], times)]),
   ]);
   return table(HEADER, lines);
 }

@@ -26,10 +26,17 @@ test('a row tells one replica and three over redis', () => {
     const median = { opsPerSecond, p50Ms: 1, p99Ms: 2, cpuMicrosPerOp: 4 };
     return { median, rounds: [median] };
   };
-  const measured = { eraft: at(300), 'eraft-3': at(150), redis: at(200) };
+  const measured = {
+    eraft: at(300),
+    'eraft-3': at(150),
+    'eraft-resp': at(100),
+    'eraft-3-resp': at(50),
+    redis: at(200),
+  };
   const row = redisRow({ work: 'put', pipeline: 16, keys: 10 }, 50, measured);
   assert.equal(row.ratios.eraft.opsPerSecond, 1.5);
   assert.equal(row.ratios['eraft-3'].opsPerSecond, 0.75);
+  assert.equal(row.ratios['eraft-3-resp'].opsPerSecond, 0.25);
   assert.match(renderRows([row]), /^put +50 × 16 +redis +200 /m);
   assert.match(renderRows([row]), /eraft-3 \/ redis +0\.750×/);
 });
