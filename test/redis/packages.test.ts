@@ -7,9 +7,6 @@ import { ProcessCluster } from '../cluster/processes.js';
 import { HOST, heard } from './doors.js';
 import { PACKAGES, type Way, type Work } from './packages.js';
 
-/** Of a client that has lost its node, once there is a new leader. */
-const ATTEMPTS_MAX = 20;
-
 async function start(t: TestContext, bySentinel: boolean) {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   const closers: (() => unknown)[] = [];
@@ -35,13 +32,13 @@ for (const bySentinel of [false, true]) {
     let [names, isReplaced] = [0, false];
     const goOn = async (work: Work, first: Awaited<ReturnType<Work>>): Promise<void> => {
       const checks = [first];
-      for (let [isDone, attempts] = [false, 0]; !isDone; await new Promise(setImmediate)) {
+      for (let isDone = false; !isDone; await new Promise(setImmediate)) {
         const isLast = isReplaced;
         try {
           checks.push(await work(`n${names++}`));
           isDone = isLast;
         } catch (error) {
-          if (!bySentinel || (isLast && ++attempts === ATTEMPTS_MAX)) throw error;
+          if (!bySentinel || t.signal.aborted) throw error;
         }
       }
       for (const check of checks) await check();

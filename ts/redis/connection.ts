@@ -23,8 +23,9 @@ const READS_MAX = 128;
 const PAUSE_BYTES = 16 * MiB;
 /** A subscriber that is so far behind is dropped. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
-/** For the last replies. */
+/** For the last replies; and behind them, as closing while the client still sends could take them from it. */
 const END_MS = 10_000;
+const LINGER_MS = 1_000;
 
 export class Connection implements Line {
   readonly address: string;
@@ -83,8 +84,7 @@ export class Connection implements Line {
     if (this.#isEnding) return;
     this.#isEnding = true;
     this.#farewell ??= '';
-    const timer = this.#shared.clock.after(END_MS, () => this.destroy());
-    this.#socket.once('close', () => timer.cancel());
+    this.#destroyAfter(END_MS);
     this.#wake();
   }
 
@@ -108,6 +108,11 @@ export class Connection implements Line {
     this.#socket.destroy();
   }
 
+  #destroyAfter(ms: number): void {
+    const timer = this.#shared.clock.after(ms, () => this.destroy());
+    this.#socket.once('close', () => timer.cancel());
+  }
+
   /** Behind all answers that have come together. */
   #wake(): void {
     if (this.#isWoken) return;
@@ -126,9 +131,9 @@ export class Connection implements Line {
     if (isFull) this.#socket.pause();
     else this.#socket.resume();
     const isOver = this.#isEnding || (this.#farewell !== undefined && this.#waiting.length === 0);
-    if (!isOver || this.#due.length > 0 || this.isClosed) return;
-    if (this.#unreadBytes > 0) return;
-    this.end();
+    if (!isOver || this.#due.length > 0 || this.#unreadBytes > 0 || this.isClosed) return;
+    this.#isEnding = true;
+    this.#destroyAfter(LINGER_MS);
     this.#socket.end(this.#farewell ?? '', 'latin1');
   }
 
