@@ -15,7 +15,20 @@ import {
   withCloneLock,
 } from './bootstrap/steps.mjs';
 
-const BENCHES = ['etcd', 'shared', 'redis', 'embedded', 'engine', 'micro', 'catchup', 'failover', 'soak', 'hostile', 'shards', 'services'];
+const BENCHES = [
+  'etcd',
+  'shared',
+  'redis',
+  'embedded',
+  'engine',
+  'micro',
+  'catchup',
+  'failover',
+  'soak',
+  'hostile',
+  'shards',
+  'services',
+];
 
 const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|bench
 

@@ -19,7 +19,15 @@ test('every example compiles', async () => {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   const files: string[] = [];
-  for (const path of ['README.md', 'docs/engine.md', 'docs/api.md', 'docs/services.md', 'docs/recipes.md', 'docs/embedding.md', 'docs/adapters.md']) {
+  for (const path of [
+    'README.md',
+    'docs/engine.md',
+    'docs/api.md',
+    'docs/services.md',
+    'docs/recipes.md',
+    'docs/embedding.md',
+    'docs/adapters.md',
+  ]) {
     for (const [i, { text }] of codeBlocks(path).entries()) {
       const missing = PRELUDE.filter(([name]) => !new RegExp(`const ${name}\\b`).test(text)).map(([, line]) => line);
       const file = `${path.replaceAll(/\W/g, '-')}-${i}.mts`;
