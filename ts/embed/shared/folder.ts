@@ -33,7 +33,7 @@ export const SHARED_STORAGE = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 
 
 /** For a holder that is still recovering. */
 const OPEN_MS = 30_000;
-/** Between attempts: a twentieth of the time that has passed, within these. */
+/** Between calls at the socket: a twentieth of the time that has passed, within these. */
 const PAUSE_MS = { min: 4, max: 250 };
 /** A process that ends gives up its lock and its ports one after the other. */
 const PORT_MS = 1_000;
@@ -128,12 +128,17 @@ export class SharedFolder implements Home {
   /** Until this process holds the folder, or has no use for it any more. */
   async #seek(): Promise<void> {
     let since = clock.now();
-    while (this.#over === undefined && !(await this.#hold(clock.now() - since))) {
-      if (await this.#stayWithHolder()) since = clock.now();
-      else {
-        const ms = Math.min(PAUSE_MS.max, Math.max(PAUSE_MS.min, (clock.now() - since) / 20));
-        await this.#until(() => false, ms);
+    let holdAt = since;
+    while (this.#over === undefined) {
+      const triedMs = clock.now() - since;
+      if (clock.now() >= holdAt) {
+        if (await this.#hold(triedMs)) return;
+        holdAt = clock.now() + Math.min(PAUSE_MS.max, triedMs); // ever more seldom: who has won needs the processors
       }
+      if (await this.#stayWithHolder()) {
+        since = clock.now();
+        holdAt = since;
+      } else await this.#until(() => false, Math.min(PAUSE_MS.max, Math.max(PAUSE_MS.min, triedMs / 20)));
     }
   }
 
