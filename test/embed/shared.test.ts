@@ -7,6 +7,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { Client } from '../../ts/client.js';
+import { rehearse } from '../../ts/embed/shared/rehearsal.js';
 import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
 import { freePort } from '../cluster/ports.js';
@@ -36,7 +37,10 @@ for (const name of ['short', 'long-'.repeat(40)]) {
         values,
         counts.map((_, i) => i + 1),
       );
-      assert.deepEqual([await readdir(folder), await readdir(join(dir, 'shared'))], [[name], []]);
+      assert.deepEqual(
+        [await readdir(folder), (await readdir(join(dir, 'shared'))).includes('socket')],
+        [[name], false],
+      );
     },
   );
 }
@@ -79,6 +83,11 @@ storesTest('a replica of a cluster is shared', async (open, dir) => {
   await other.increment('n');
   await holder.close();
   assert.equal((await other.increment('n')).value, 2);
+});
+
+storesTest('a rehearsal works, and writes no file', async (_, dir) => {
+  await rehearse(dir);
+  assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });
 
 storesTest('all have to share', async (open) => {

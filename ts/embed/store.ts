@@ -20,7 +20,7 @@ import { type Home, ownHome } from './home.js';
 import { keepingAlive } from './keep-alive.js';
 import { checkOptions, type NodeOptions, replicaOptionsOf } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
-import { SHARED_STORAGE, SharedFolder } from './shared/folder.js';
+import { SHARED_LIMITS, SHARED_STORAGE, SharedFolder } from './shared/folder.js';
 
 export interface StoreOptions extends NodeOptions {
   /**
@@ -241,5 +241,5 @@ function checked(options: StoreOptions): StoreOptions {
     throw new EraftError('ERAFT_CONFIG', `with shared, each process would join as a replica of its own. ${advice}`);
   }
   const storage = shared ? { ...SHARED_STORAGE, ...options.storage } : options.storage;
-  return { ...options, storage };
+  return { ...options, storage, limits: shared ? { ...SHARED_LIMITS, ...options.limits } : options.limits };
 }

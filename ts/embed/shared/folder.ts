@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { systemClock } from '../../base/clock.js';
 import { emitSafely } from '../../base/emit.js';
 import { EraftError, isErrorCode } from '../../base/errors.js';
-import { MiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import { LINKED_DEFAULTS } from '../../client/linked-key-value.js';
 import { type FrameService, LocalLink } from '../../client/local-link.js';
 import { closedError } from '../../client/view.js';
@@ -25,11 +25,14 @@ import type { Home, HomeEvents } from '../home.js';
 import { keepAlive } from '../keep-alive.js';
 import { Holder } from './holder.js';
 import type { News, Note, Refusal } from './pipe.js';
+import { keepRehearsing } from './rehearsal.js';
 import { connectIn } from './socket-file.js';
 import { Visit } from './visit.js';
 
 /** Other defaults: a successor reads the whole log, and applies again what the store had not flushed. Both are kept short. */
 export const SHARED_STORAGE = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
+/** A flush takes only what has been written to the store. */
+export const SHARED_LIMITS = { applyLagBytesMax: 256 * KiB };
 
 /** For a holder that is still recovering. */
 const OPEN_MS = 30_000;
@@ -55,6 +58,7 @@ export class SharedFolder implements Home {
   readonly #timeoutMs: number;
   readonly #letExit: (() => void) | undefined;
   readonly #seeking: Promise<void>;
+  readonly #stopRehearsing: () => void;
   /** Called after each change. */
   readonly #waiters = new Set<() => void>();
   #holder: Holder | undefined;
@@ -71,6 +75,7 @@ export class SharedFolder implements Home {
     this.#options = { ...options, dir: resolve(options.dir) };
     this.#timeoutMs = timeoutMs;
     this.#letExit = options.keepAlive === true ? keepAlive() : undefined;
+    this.#stopRehearsing = keepRehearsing(this.#options.dir, clock, () => this.#visit !== undefined);
     this.#seeking = this.#seek().catch((error: EraftError) => this.#fail(error));
   }
 
@@ -246,6 +251,7 @@ export class SharedFolder implements Home {
   #end(reason: EraftError): void {
     this.#over ??= reason;
     this.#visit?.pipe.close();
+    this.#stopRehearsing();
     this.#letExit?.();
     this.#wake();
   }

@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 
-const FOLDER = 'shared';
+export const FOLDER = 'shared';
 const SOCKET = 'socket';
 /** Of the path of a socket, on macOS; Linux has four more. Node cuts longer ones off without a word. */
 const PATH_BYTES_MAX = 103;
