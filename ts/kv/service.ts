@@ -9,7 +9,7 @@
 //   writes.ts    proposed by turn, answered in log order      reads.ts    confirmed by turn, one native call
 //   waiting.ts   kept until there is a leader                 leader-hints.ts  who that is
 //   change-feed.ts  for those who watch                       expiry.ts   keys whose time is over
-// and of all of them together:
+// and of all of them together (local-shards.ts):
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 import type { Bytes, OwnBytes } from '../base/bytes.js';
@@ -31,18 +31,16 @@ import { type GreetingOptions, Greetings } from './greeting.js';
 import { serveGuest } from './guests.js';
 import type { LeaderHint, LeaderHints, LeaderListener } from './leader-hints.js';
 import { Leaders } from './leaders.js';
+import { LocalShards } from './local-shards.js';
 import { MemberDesk } from './member-desk.js';
 import type { Gauges } from './metrics.js';
 import { whyNoLeader, whyNoneElsewhere } from './no-leader.js';
 import { PeerRequesters } from './peer-requesters.js';
-import { Deadlines, Gauge, type Pending } from './pending.js';
+import { Deadlines, type Pending } from './pending.js';
 import { PlacementDesk } from './placement-desk.js';
-import { ReadServing, stateRefusal } from './read-serving.js';
-import type { Reads } from './reads.js';
+import { stateRefusal } from './read-serving.js';
 import type { Requester } from './requester.js';
-import { Results } from './results.js';
 import { Router } from './router.js';
-import { Shard, type ShardsShared } from './shard.js';
 import { SnapshotDesk } from './snapshot-desk.js';
 import type { ClusterStatus, ReplicaStatus } from './status.js';
 import { StatusBoard } from './status-board.js';
@@ -75,14 +73,7 @@ export class KvService implements HostService<Pending> {
   readonly #options: KvServiceOptions;
   readonly #host: Host<Pending>;
   readonly #context: KvContext;
-  readonly #shards = new Map<number, Shard>();
-  readonly #first: Shard;
-  readonly #shared: ShardsShared;
-  readonly #serving: ReadServing;
-  /** Those that have something to do in this turn. */
-  readonly #reading = new Set<Reads>();
-  /** Those for whose leader somebody waits. */
-  readonly #leaderless = new Set<Shard>();
+  readonly #shards: LocalShards;
   readonly #forwards: Forwards;
   readonly #peers: PeerRequesters;
   readonly #deadlines: Deadlines;
@@ -100,27 +91,14 @@ export class KvService implements HostService<Pending> {
     this.snapshots = new SnapshotDesk(options.host);
     this.#options = options;
     this.#host = options.host;
-    this.#leaders = new Leaders(options, this.#shards);
     this.#context = {
       ...options,
       ask: (frame, from) => this.#router.take(frame, from),
       reject: (pending, error) => this.#reject(pending, error),
       notLeader: (pending) => this.#reject(pending, this.#leaders.notLeader(pending.group)),
     };
-    const { limits, machine } = options;
-    const gauge = new Gauge(limits.readFramesMax, limits.readBytesMax);
-    const aside = new Gauge(limits.readFramesMax, limits.readBytesMax);
-    this.#serving = new ReadServing(this.#context, aside);
-    this.#shared = {
-      proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
-      waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
-      watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
-      expectLeader: (shard) => this.#leaderless.add(shard),
-      reads: { serving: this.#serving, gauge, aside, expect: (reads) => this.#reading.add(reads) },
-      results: new Results(machine, (group) => this.#shards.get(group)?.writes),
-    };
-    this.#first = new Shard(this.#context, this.#shared, options.host.group);
-    this.#shards.set(options.host.group.id, this.#first);
+    this.#shards = new LocalShards(this.#context);
+    this.#leaders = new Leaders(options, this.#shards.all);
     this.#forwards = new Forwards(this.#context);
     this.#peers = new PeerRequesters(this.#context, () => this.resume());
     this.#deadlines = new Deadlines(options.clock.now());
@@ -140,8 +118,8 @@ export class KvService implements HostService<Pending> {
       host: options.host,
       context: this.#context,
       greetings: this.#greetings,
-      shards: this.#shards,
-      elsewhere: new Elsewhere(this.#context, this.#forwards, this.#shared.waiting, (node) =>
+      shards: this.#shards.all,
+      elsewhere: new Elsewhere(this.#context, this.#forwards, this.#shards.shared.waiting, (node) =>
         this.#leaders.addressOf(node),
       ),
       forwards: this.#forwards,
@@ -243,14 +221,7 @@ export class KvService implements HostService<Pending> {
 
   /** For metrics: what is held for whom. */
   get gauges(): Gauges {
-    const { proposals, waiting, reads, watchers } = this.#shared;
-    return {
-      proposalsInFlight: proposals.frames,
-      readsWaiting: reads.gauge.frames + reads.aside.frames,
-      watchers: watchers.frames,
-      framesWaitingForLeader: waiting.frames,
-      forwardsPending: this.#forwards.count,
-    };
+    return this.#shards.gauges(this.#forwards.count);
   }
 
   /**
@@ -263,7 +234,7 @@ export class KvService implements HostService<Pending> {
 
   /** A requester that was not ready may be now: reads for it go on. */
   resume(): void {
-    this.#serving.resume();
+    this.#shards.resume();
   }
 
   /** A value from memory, as of now. undefined: absent. null: not in memory. */
@@ -277,37 +248,25 @@ export class KvService implements HostService<Pending> {
   // ---- HostService
 
   onGroup(group: Group<Pending>): GroupListener<Pending> {
-    const shard = this.#shards.get(group.id) ?? new Shard(this.#context, this.#shared, group);
-    this.#shards.set(group.id, shard);
-    return shard;
+    return this.#shards.add(group);
   }
 
   onGone({ id }: Group<Pending>): void {
-    const shard = this.#shards.get(id);
-    this.#shards.delete(id);
-    shard?.leave();
+    this.#shards.remove(id);
   }
 
   beforeTurn(): void {
-    this.#serving.newTurn();
     this.#placement.beforeTurn();
-    for (const reads of this.#reading) reads.ask();
+    this.#shards.beforeTurn();
   }
 
   afterApply(): boolean {
     this.#greetings.sweep();
-    this.#shared.results.drain(this.#host.progress.resultsBytes);
-    let more = false;
-    for (const reads of this.#reading) {
-      if (reads.serve()) more = true;
-      if (reads.isIdle) this.#reading.delete(reads);
-    }
-    this.#serving.serve();
-    return more || this.#greetings.demandCluster();
+    return this.#shards.afterApply() || this.#greetings.demandCluster();
   }
 
   onRole(group: Group<Pending>): void {
-    const shard = this.#shards.get(group.id);
+    const shard = this.#shards.all.get(group.id);
     if (shard === undefined) return;
     shard.onRole();
     this.#leaders.lookUp(shard);
@@ -322,7 +281,7 @@ export class KvService implements HostService<Pending> {
     this.#backups.sweep(now);
     this.#compactions.sweep(now);
     this.#deadlines.advance(now, (pending) => {
-      const shard = this.#shards.get(pending.group);
+      const shard = this.#shards.all.get(pending.group);
       const code = pending.expire(
         shard === undefined ? whyNoneElsewhere(this.#options, pending.group) : whyNoLeader(this.#options, shard.group),
       );
@@ -335,15 +294,8 @@ export class KvService implements HostService<Pending> {
     this.#router.sweepViews();
     this.#router.lookElsewhere();
     this.#placement.tick(now);
-    for (const reads of this.#reading) reads.sweep();
-    for (const shard of this.#leaderless) {
-      shard.waiting.sweep();
-      this.#router.releaseWaiting(shard);
-      if (shard.waiting.isEmpty) this.#leaderless.delete(shard);
-    }
-    this.#serving.sweep();
-    this.#serving.resume();
-    if (this.#host.standing === 'removed') this.#leaders.lookUp(this.#first);
+    this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
+    if (this.#host.standing === 'removed') this.#leaders.lookUp(this.#shards.first);
   }
 
   onForward(from: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
@@ -362,7 +314,7 @@ export class KvService implements HostService<Pending> {
 
   onConnected(id: ReplicaId, connected: boolean): void {
     if (!connected) this.#forwards.onDisconnected(id);
-    for (const shard of this.#shards.values()) {
+    for (const shard of this.#shards.all.values()) {
       this.#leaders.lookUp(shard);
       if (connected && id === shard.hints.leader.id) this.#router.releaseWaiting(shard);
     }
@@ -383,14 +335,14 @@ export class KvService implements HostService<Pending> {
     this.#closed = true;
     this.#router.close(error);
     this.#board.onDown();
-    for (const shard of this.#shards.values()) shard.failAll(error); // it knows which writes have reached no log
+    for (const shard of this.#shards.all.values()) shard.failAll(error); // it knows which writes have reached no log
     this.#deadlines.failAll(error);
     const { code, message } = error(false);
     this.#host.tags.abandon(ERRORS[code].wire, message);
   }
 
   get #hints(): LeaderHints {
-    return this.#first.hints;
+    return this.#shards.first.hints;
   }
 
   #reject(pending: Pending, error: EraftError): void {

@@ -1,0 +1,96 @@
+import type { Group } from '../host/group.js';
+import type { KvContext } from './context.js';
+import type { Gauges } from './metrics.js';
+import { Gauge, type Pending } from './pending.js';
+import { ReadServing } from './read-serving.js';
+import type { Reads } from './reads.js';
+import { Results } from './results.js';
+import { Shard, type ShardsShared } from './shard.js';
+
+/** The shards that have a replica on this node: what they share, and which of them have something to do. */
+export class LocalShards {
+  /** By group. */
+  readonly all = new Map<number, Shard>();
+  readonly first: Shard;
+  readonly shared: ShardsShared;
+  readonly #context: KvContext;
+  readonly #serving: ReadServing;
+  /** Those that have something to do in this turn. */
+  readonly #reading = new Set<Reads>();
+  /** Those for whose leader somebody waits. */
+  readonly #leaderless = new Set<Shard>();
+
+  constructor(context: KvContext) {
+    const { limits, machine, host } = context;
+    const gauge = new Gauge(limits.readFramesMax, limits.readBytesMax);
+    const aside = new Gauge(limits.readFramesMax, limits.readBytesMax);
+    this.#context = context;
+    this.#serving = new ReadServing(context, aside);
+    this.shared = {
+      proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
+      waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
+      watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
+      expectLeader: (shard) => this.#leaderless.add(shard),
+      reads: { serving: this.#serving, gauge, aside, expect: (reads) => this.#reading.add(reads) },
+      results: new Results(machine, (group) => this.all.get(group)?.writes),
+    };
+    this.first = this.add(host.group);
+  }
+
+  gauges(forwardsPending: number): Gauges {
+    const { proposals, waiting, reads, watchers } = this.shared;
+    return {
+      proposalsInFlight: proposals.frames,
+      readsWaiting: reads.gauge.frames + reads.aside.frames,
+      watchers: watchers.frames,
+      framesWaitingForLeader: waiting.frames,
+      forwardsPending,
+    };
+  }
+
+  add(group: Group<Pending>): Shard {
+    const shard = this.all.get(group.id) ?? new Shard(this.#context, this.shared, group);
+    this.all.set(group.id, shard);
+    return shard;
+  }
+
+  remove(group: number): void {
+    const shard = this.all.get(group);
+    this.all.delete(group);
+    shard?.leave();
+  }
+
+  /** A requester that was not ready may be now. */
+  resume(): void {
+    this.#serving.resume();
+  }
+
+  beforeTurn(): void {
+    this.#serving.newTurn();
+    for (const reads of this.#reading) reads.ask();
+  }
+
+  /** Answers writes and reads. True: something was handed to the storage. */
+  afterApply(): boolean {
+    this.shared.results.drain(this.#context.host.progress.resultsBytes);
+    let more = false;
+    for (const reads of this.#reading) {
+      if (reads.serve()) more = true;
+      if (reads.isIdle) this.#reading.delete(reads);
+    }
+    this.#serving.serve();
+    return more;
+  }
+
+  /** @param release - passes on what waits for the leader of this shard, if there is one now */
+  tick(release: (shard: Shard) => void): void {
+    for (const reads of this.#reading) reads.sweep();
+    for (const shard of this.#leaderless) {
+      shard.waiting.sweep();
+      release(shard);
+      if (shard.waiting.isEmpty) this.#leaderless.delete(shard);
+    }
+    this.#serving.sweep();
+    this.#serving.resume();
+  }
+}
