@@ -139,7 +139,7 @@ function claimTarget() {
   if (readText(owner) === ROOT) return;
   const now = new Date();
   for (const name of readdirSync(join(ROOT, 'native'), { recursive: true })) {
-    if (/(\.rs|Cargo\.toml)$/.test(name)) utimesSync(join(ROOT, 'native', name), now, now);
+    if (/(\.rs|\.[ch]|\.lua|Cargo\.toml)$/.test(name)) utimesSync(join(ROOT, 'native', name), now, now);
   }
   writeFileSync(owner, ROOT);
 }

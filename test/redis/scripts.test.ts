@@ -60,6 +60,35 @@ doorTest('a script that does not end is ended, and has done nothing', async ({ r
   assert.deepEqual(await first, ['c done']);
 });
 
+/** Few instructions, each of which does much. */
+const LABORIOUS = [
+  'local s = ("\\0"):rep(900) local t = s .. "a" for i = 1, 1e5 do local _ = s < t end',
+  'local n = 1e308 for i = 1, 2e5 do local _ = n .. n .. n .. n end',
+  'for i = 1, 5e4 do string.format("%.99f", 1e308) end',
+  'local s = "1." .. ("7"):rep(900) for i = 1, 1e5 do local _ = s + s end',
+  'local t = {} for i = 1, 98 do t = setmetatable({}, {__index = t}) end for i = 1, 5e5 do local _ = t.x end',
+  'local t = {} for i = 1, 1e4 do t[2^52 + i * 2^32 + 2^20 - i] = 1 end',
+  `local a return ${'a or '.repeat(13_000)} a`,
+];
+
+doorTest('a script pays for the work within its instructions, and for no other', async ({ redis }) => {
+  for (const source of LABORIOUS)
+    await assert.rejects(redis.eval(source, 0), /too many instructions/, source.slice(0, 99));
+  // Of such strings, Lua hashes every second byte.
+  const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
+  await assert.rejects(redis.eval('return 1', 0, ...colliding), /too many instructions/);
+  const messages = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
+  await assert.rejects(redis.eval(messages, 1, 'k'.repeat(4_096)), /too many instructions/);
+  assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
+});
+
+doorTest('a script costs the same, whether it is compiled or was kept', async ({ redis }) => {
+  // The budget is enough for compiling it once.
+  const source = `local a return ${'a or '.repeat(4_500)} 1`;
+  assert.equal(await redis.eval(source, 0), 1);
+  await assert.rejects(redis.multi().eval(source, 0).eval(source, 0).exec(), /too many instructions/);
+});
+
 /** Writes all by which two interpreters could differ. */
 const CURIOUS = `local t, seen = {}, {}
   for i = 1, 200 do t[{}] = i t[function() end] = -i t['k' .. i] = i end

@@ -46,7 +46,7 @@ impl Request<'_> {
 
     /// SCRIPT LOAD. The node that was asked keeps the source.
     pub(super) fn compile(&mut self, source: &[u8]) -> Done {
-        lua::check(self.code_of(source)?.0)?;
+        lua::check(self.code_of(source)?.0, self)?;
         Ok(Reply::Bulk(lua::sha1(source).into()))
     }
 
@@ -74,6 +74,17 @@ impl Request<'_> {
             }
         }
         Ok((&source[end..], line.contains("no-writes")))
+    }
+}
+
+/// For what has no keys to work on.
+impl Host for Request<'_> {
+    fn spend(&mut self, bytes: usize) -> Done<()> {
+        self.keys.spend(bytes)
+    }
+
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> Done<Vec<Value<'static>>> {
+        lua::library(self, name, args)
     }
 }
 
@@ -115,7 +126,7 @@ impl Host for Script<'_, '_> {
                 let place = format!(" script: {}", lua::sha1(self.source));
                 self.reply = Reply::Error([why, place.as_bytes()].concat());
             }
-            _ => return lua::library(self, name, args),
+            _ => return self.request.call(name, args),
         }
         Ok(Vec::new())
     }

@@ -16,6 +16,7 @@ use crate::redis::{Done, Entry, Event, Fault, Keys, Request, TOO_COSTLY};
 
 /// Of looking at a key or writing it, besides the bytes.
 const KEY_COST: usize = 256;
+const MESSAGE_COST: usize = 1024;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const ELSEWHERE: Fault = Fault::Abort(
@@ -48,6 +49,7 @@ impl Burst<'_> {
             burst: self,
             revision,
             messages: Vec::new(),
+            message_cost: MESSAGE_COST + command.key.len(),
             failure: None,
         };
         let done = run(
@@ -132,6 +134,8 @@ struct BurstKeys<'b, 'a> {
     burst: &'b mut Burst<'a>,
     revision: u64,
     messages: Vec<Vec<u8>>,
+    /// The history repeats the command's key with each.
+    message_cost: usize,
     /// Of this replica, and no answer: the record is evaluated again, or not at all.
     failure: Option<StoreError>,
 }
@@ -224,7 +228,7 @@ impl Keys for BurstKeys<'_, '_> {
     }
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()> {
-        self.spend(KEY_BYTES_MAX / 4 + channel.len() + message.len())?; // the history repeats the command's key
+        self.spend(self.message_cost + channel.len() + message.len())?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
         Ok(())

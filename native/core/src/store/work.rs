@@ -25,7 +25,7 @@ const KEY_BYTES: usize = 256;
 const RANGES_MAX: usize = 64;
 /// What a call may find on a thread that others wait for. The apply thread does the rest.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The same with Redis requests: an instruction of a script may take far longer than it counts.
+/// The same with Redis requests: the steps of a script take longer than copying as many bytes.
 const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// What a call may find before it ends, at the end of a record.
 const CALL_BYTES_MAX: usize = 4 * FOUND_BYTES_MAX;

@@ -7,9 +7,6 @@ const BYTES: usize = 64 * 1024 * 1024;
 const ALIGN: usize = 1 << 32;
 /// More is given back to the system after a script.
 const KEPT_BYTES: usize = 1024 * 1024;
-/// One instruction may walk a whole string or table. It counts once more for so many bytes of the largest.
-const STRING_BYTES_PER_WEIGHT: usize = 1024;
-const BLOCK_BYTES_PER_WEIGHT: usize = 16 * 1024;
 
 /// Invariant: all bytes from `usage.bytes` on are zero.
 pub(super) struct Arena {
@@ -20,10 +17,6 @@ pub(super) struct Arena {
 #[derive(Clone, Copy, Default)]
 struct Usage {
     bytes: usize,
-    largest_block: usize,
-    longest_string: usize,
-    /// Offset and size of the last block.
-    last: (usize, usize),
     has_refused: bool,
 }
 
@@ -78,27 +71,6 @@ impl Arena {
         self.usage.has_refused
     }
 
-    /// How many times an instruction counts by now.
-    pub(super) fn weight(&mut self) -> usize {
-        self.note_last();
-        1 + self.usage.longest_string / STRING_BYTES_PER_WEIGHT
-            + self.usage.largest_block / BLOCK_BYTES_PER_WEIGHT
-    }
-
-    /// Lua does not say what a block is for. A string has its type and a colour, never 0, behind one pointer.
-    fn note_last(&mut self) {
-        let usage = &mut self.usage;
-        let (at, size) = usage.last;
-        if size >= STRING_BYTES_PER_WEIGHT {
-            usage.largest_block = usage.largest_block.max(size);
-            // SAFETY: within the block.
-            let [kind, colour] = unsafe { self.base.add(at + 8).cast::<[u8; 2]>().read() };
-            if i32::from(kind) == mlua_sys::LUA_TSTRING && colour != 0 {
-                usage.longest_string = usage.longest_string.max(size);
-            }
-        }
-    }
-
     /// As `lua_Alloc`.
     ///
     /// # Safety
@@ -107,14 +79,12 @@ impl Arena {
         if new <= old {
             return if new == 0 { null_mut() } else { block };
         }
-        self.note_last();
         let at = self.usage.bytes;
         if new > BYTES - at {
             self.usage.has_refused = true;
             return null_mut();
         }
         self.usage.bytes += new.next_multiple_of(8);
-        self.usage.last = (at, new);
         // SAFETY: the new block is within the arena, behind all others, and larger than the old one.
         unsafe {
             ptr::copy_nonoverlapping(block, self.base.add(at), old);

@@ -26,10 +26,6 @@ pub(in crate::redis) fn library(
         ) => {
             return patterns::search(host, text, pattern, *from as usize, *is_plain);
         }
-        (b"spend", [Number(values)]) => {
-            host.spend(*values as u32 as usize * VALUE_COST)?;
-            Value::Nil
-        }
         (b"sha1hex", [value]) => {
             let text = value.as_word().unwrap_or_default();
             host.spend(4 * text.len())?;

@@ -4,7 +4,7 @@
 //! Claim:   its result, its writes and the point at which it is ended follow from its source, its input and the keys.
 //! Why:     the whole interpreter lives in one arena, which is set back to the same bytes before each script: nothing is left
 //!          of earlier ones. Lua orders tables by the lower 32 bits of addresses, and these are offsets in the arena. No
-//!          function tells an address, the time, or a random number. Work is counted, never timed.
+//!          function tells an address, the time, or a random number. Work is counted (`meter.h`), never timed.
 //! Rests:   all replicas have the same Lua, prelude and costs: a change to them needs a new feature level. Their C libraries agree
 //!          on `^` and on how numbers are printed (docs/redis.md).
 //! Checked: test/redis/scripts.test.ts
@@ -12,6 +12,7 @@
 mod arena;
 mod json;
 mod library;
+mod meter;
 mod patterns;
 mod sandbox;
 mod value;

@@ -3,12 +3,11 @@
 local host, null = ...
 
 local error, pcall, rawget, select, tonumber, type = error, pcall, rawget, select, tonumber, type
-local byte, format, rep, sub = string.byte, string.format, string.rep, string.sub
-local concat, insert, remove, sort = table.concat, table.insert, table.remove, table.sort
+local concat, format, rep, sub = table.concat, string.format, string.rep, string.sub
 local floor, max, min, modf = math.floor, math.max, math.min, math.modf
 local metatable_of, raw_tostring, raw_unpack = debug.getmetatable, tostring, unpack
 
--- No files, no code but the script's own, nothing that runs uncounted.
+-- No files, no code but the script's own.
 coroutine, debug, dofile, gcinfo, getfenv, load, loadfile, loadstring, newproxy, print, setfenv = nil
 string.dump, string.gfind, table.foreach, table.foreachi = nil
 
@@ -34,7 +33,7 @@ end
 
 function collectgarbage() return 0 end
 
--- Lua would call the handler where instructions are not counted.
+-- Lua would call the handler on top of a stack that may be full.
 function xpcall(run, handler)
   local function handle(ok, ...)
     if ok then return true, ... end
@@ -65,58 +64,8 @@ function tostring(value)
   return names[value]
 end
 
--- Loops in C are paid for before they begin.
-
-function unpack(list, from, to)
-  from, to = integer(from, 1), integer(to or #list)
-  host('spend', min(to - from, 8000))
-  return raw_unpack(list, from, to)
-end
-
-function string.rep(part, times)
-  part, times = text(part), integer(times)
-  host('spend', times * (#part + 1) / 32)
-  return rep(part, times)
-end
-
-function string.byte(s, from, to)
-  if to == nil then return byte(s, from) end
-  from, to = integer(from, 1), integer(to)
-  host('spend', #sub(s, from, to))
-  return byte(s, from, to)
-end
-
-function table.concat(list, between, from, to)
-  from, to = integer(from, 1), integer(to or #list)
-  host('spend', to - from)
-  return concat(list, between, from, to)
-end
-
-function table.insert(list, ...)
-  if select('#', ...) ~= 2 then return insert(list, ...) end
-  local at = integer((...))
-  host('spend', (#list - at) / 4)
-  return insert(list, at, (select(2, ...)))
-end
-
-function table.remove(list, at)
-  if at == nil then return remove(list) end
-  at = integer(at)
-  host('spend', (#list - at) / 4)
-  return remove(list, at)
-end
-
-function table.sort(list, is_less)
-  return sort(list, is_less and function(a, b) return is_less(a, b) end or function(a, b) return a < b end)
-end
-
-function table.maxn(list)
-  local last = 0
-  for key in next, list do
-    if type(key) == 'number' and key > last then last = key end
-  end
-  return last
-end
+function unpack(list, from, to) return raw_unpack(list, integer(from, 1), integer(to or #list)) end
+function string.rep(part, times) return rep(part, integer(times)) end
 
 -- Patterns: patterns.rs searches.
 

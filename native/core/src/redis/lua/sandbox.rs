@@ -1,11 +1,12 @@
 //! One interpreter for each thread that runs scripts, and the three ways in which it calls back: for memory, to count, to the host.
 //!
-//! Lua raises errors by `longjmp`. So the callbacks do their work in functions that return first, and own nothing themselves.
+//! Lua raises errors by `longjmp`, and is ended by it. So the callbacks do their work in functions that return first, and own nothing themselves.
 
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::ffi::{CStr, c_void};
+use std::mem::replace;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::null_mut;
 
@@ -13,13 +14,11 @@ use mlua_sys::*;
 
 use super::arena::{Arena, Image};
 use super::value::DEPTH_MAX;
-use super::{Done, Fault, Host, Value, fail};
+use super::{Done, Fault, Host, Value, fail, meter};
 use crate::redis::{TOO_COSTLY, refuse};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
-const INSTRUCTION_COST: usize = 8;
-/// Instructions are counted in steps of so many.
-const STEP: i32 = 100;
+const NOT_COMPILED: &str = "Error compiling script (new function)";
 /// Of the images of compiled scripts. Beyond it all are forgotten.
 const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -27,20 +26,20 @@ thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
 }
 
-/// As if it were compiled each time: what is kept differs from replica to replica. Long chains of `or` take square time.
+/// Of finding a script, and setting the arena back.
 pub(in crate::redis) fn cost_of_start(source: &[u8]) -> usize {
-    2048 + 4 * source.len() + source.len().pow(2) / 512
+    2048 + source.len()
 }
 
 /// Does it compile?
-pub(in crate::redis) fn check(code: &[u8]) -> Done<()> {
-    SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code))
+pub(in crate::redis) fn check(code: &[u8], host: &mut dyn Host) -> Done<()> {
+    SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, host))
 }
 
 /// The script takes its input from `host`, and leaves its result there.
 pub(in crate::redis) fn run(code: &[u8], host: &mut dyn Host) -> Done<()> {
     SANDBOX.with_borrow_mut(|sandbox| {
-        sandbox.load(code)?;
+        sandbox.load(code, host)?;
         sandbox.call(host)
     })
 }
@@ -51,13 +50,16 @@ struct Sandbox {
     shared: *mut Shared,
     /// With the prelude's `main` on the stack; and with a script above it.
     fresh: Image,
-    compiled: HashMap<Vec<u8>, Image>,
+    /// Each with the cost of compiling it.
+    compiled: HashMap<Vec<u8>, (Image, usize)>,
     compiled_bytes: usize,
 }
 
 struct Shared {
     arena: Arena,
-    /// A `Running`, during `Sandbox::call`.
+    /// On their way to the stack.
+    results: Vec<Value<'static>>,
+    /// A `Running`, during `Sandbox::metered`.
     running: *mut c_void,
 }
 
@@ -65,8 +67,7 @@ struct Running<'h> {
     host: &'h mut dyn Host,
     /// So much of the arena was counted.
     counted: usize,
-    /// On their way to the stack.
-    results: Vec<Value<'static>>,
+    cost: usize,
     /// Why the script is being ended.
     end: Option<Result<Fault, Box<dyn Any + Send>>>,
 }
@@ -75,6 +76,7 @@ impl Sandbox {
     fn new() -> Sandbox {
         let shared = Box::into_raw(Box::new(Shared {
             arena: Arena::new(),
+            results: Vec::new(),
             running: null_mut(),
         }));
         // SAFETY: `shared` lives as long as the interpreter. Unprotected calls fail only without memory, and the arena is empty.
@@ -92,7 +94,7 @@ impl Sandbox {
                 lua_pushcfunction(lua, open);
                 lua_call(lua, 0, 0);
             }
-            assert_eq!(compile(lua, PRELUDE, c"=library"), Ok(()));
+            assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
             assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the prelude runs");
@@ -107,52 +109,74 @@ impl Sandbox {
         }
     }
 
-    /// Leaves the interpreter as if it had just begun, and compiled this alone.
-    fn load(&mut self, code: &[u8]) -> Done<()> {
-        // SAFETY: the interpreter does not run, and the images are of its arena.
+    /// Leaves the interpreter as if it had just begun, and compiled this alone. It costs as much, too: what is kept differs from
+    /// replica to replica.
+    fn load(&mut self, code: &[u8], host: &mut dyn Host) -> Done<()> {
+        if code.starts_with(b"\x1b") {
+            return refuse(format!("{NOT_COMPILED}: a script must be text")); // Lua does not verify compiled code
+        }
+        // SAFETY: the interpreter does not run, and the images are of its arena. Compiling is protected, and leaves a string when it fails.
         unsafe {
-            if let Some(image) = self.compiled.get(code) {
+            if let Some((image, cost)) = self.compiled.get(code) {
                 (*self.shared).arena.restore(image);
-                return Ok(());
+                return host.spend(*cost);
             }
             (*self.shared).arena.restore(&self.fresh);
-            if let Err(why) = compile(self.lua, code, c"@user_script") {
-                return refuse(format!("Error compiling script (new function): {why}"));
+            let (status, cost) = self.metered(host, |lua| compile(lua, code, c"@user_script"))?;
+            if status != 0 {
+                let why = CStr::from_ptr(lua_tostring(self.lua, -1)).to_string_lossy();
+                return refuse(format!("{NOT_COMPILED}: {why}"));
             }
             if self.compiled_bytes > COMPILED_BYTES_MAX {
                 (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
             }
             self.compiled_bytes += code.len() + (*self.shared).arena.used();
             self.compiled
-                .insert(code.to_vec(), (*self.shared).arena.image());
+                .insert(code.to_vec(), ((*self.shared).arena.image(), cost));
         }
         Ok(())
     }
 
     /// Right after `load`.
     fn call(&mut self, host: &mut dyn Host) -> Done<()> {
+        // SAFETY: `main` and the script are on the stack. What comes next begins with `load`.
+        let (status, _) = unsafe {
+            let done = self.metered(host, |lua| lua_pcall(lua, 1, 0, 0));
+            (*self.shared).results.clear();
+            (*self.shared).arena.trim();
+            done?
+        };
+        (status == 0).then_some(()).ok_or(TOO_COSTLY) // `main` catches all that the script raises
+    }
+
+    /// Returns the status of `work`, and what the interpreter has cost.
+    ///
+    /// # Safety
+    /// `work` is one protected call. After an error the arena has to be restored.
+    unsafe fn metered(
+        &mut self,
+        host: &mut dyn Host,
+        work: impl Fn(*mut lua_State) -> i32,
+    ) -> Done<(i32, usize)> {
+        let (mut status, shared) = (0, self.shared);
         let mut running = Running {
             host,
             counted: 0,
-            results: Vec::new(),
+            cost: 0,
             end: None,
         };
-        // SAFETY: `main` and the script are on the stack. Callbacks come only within the protected call, while `running` is left alone.
-        let status = unsafe {
-            running.counted = (*self.shared).arena.used();
-            (*self.shared).running = (&raw mut running).cast();
-            lua_sethook(self.lua, Some(count), LUA_MASKCOUNT, STEP);
-            let status = lua_pcall(self.lua, 1, 0, 0);
-            (*self.shared).running = null_mut();
-            running.attempt(&mut (*self.shared).arena, |_, _| Ok(Vec::new())); // counts the rest
-            (*self.shared).arena.trim();
-            status
-        };
+        // SAFETY: callbacks come only within `meter::run`, while `running` is left alone.
+        unsafe {
+            running.counted = (*shared).arena.used();
+            (*shared).running = (&raw mut running).cast();
+            meter::run(&mut || status = work(self.lua), pay, shared.cast());
+            pay(shared.cast()); // the rest
+            (*shared).running = null_mut();
+        }
         match running.end {
             Some(Err(panic)) => resume_unwind(panic),
             Some(Ok(fault)) => Err(fault),
-            None if status != 0 => Err(TOO_COSTLY), // `main` catches all that the script raises
-            None => Ok(()),
+            None => Ok((status, running.cost)),
         }
     }
 }
@@ -165,48 +189,37 @@ impl Drop for Sandbox {
 }
 
 impl Running<'_> {
-    /// Counts new memory, and does `work`, which is told the weight of an instruction. False: `results` is an error to raise.
-    fn attempt(
+    /// Pays for new memory and work, and does `work`. An error is one to raise, unless `end` is set.
+    fn attempt<T>(
         &mut self,
-        arena: &mut Arena,
-        work: impl FnOnce(&mut dyn Host, usize) -> Done<Vec<Value<'static>>>,
-    ) -> bool {
-        if self.end.is_some() {
-            return false;
+        arena: &Arena,
+        work: impl FnOnce(&mut dyn Host) -> Done<T>,
+    ) -> Result<T, String> {
+        if self.end.is_none() {
+            let owed = meter::take() + arena.used() - replace(&mut self.counted, arena.used());
+            self.cost += owed;
+            let done = catch_unwind(AssertUnwindSafe(|| {
+                self.host.spend(owed)?;
+                match arena.has_refused() {
+                    true => Err(TOO_COSTLY),
+                    false => work(self.host),
+                }
+            }));
+            self.end = match done {
+                Ok(Ok(result)) => return Ok(result),
+                Ok(Err(Fault::Error(why))) => return Err(why),
+                Ok(Err(fault)) => Some(Ok(fault)),
+                Err(panic) => Some(Err(panic)),
+            };
         }
-        let done = catch_unwind(AssertUnwindSafe(|| {
-            self.host
-                .spend(arena.used() - std::mem::replace(&mut self.counted, arena.used()))?;
-            match arena.has_refused() {
-                true => Err(TOO_COSTLY),
-                false => work(self.host, arena.weight()),
-            }
-        }));
-        let is_done = matches!(done, Ok(Ok(_)));
-        (self.results, self.end) = match done {
-            Ok(Ok(results)) => (results, None),
-            Ok(Err(Fault::Error(why))) => (vec![Value::text(why)], None),
-            Ok(Err(fault)) => (vec![Value::Nil], Some(Ok(fault))),
-            Err(panic) => (vec![Value::Nil], Some(Err(panic))),
-        };
-        is_done
+        Err(String::new())
     }
 }
 
-/// Pushes the function. Lua does not verify compiled code, so it gets none.
-unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> Result<(), String> {
-    if code.starts_with(b"\x1b") {
-        return Err("a script must be text".into());
-    }
-    // SAFETY: the call is protected, and leaves a string when it fails.
-    unsafe {
-        match luaL_loadbuffer(lua, code.as_ptr().cast(), code.len(), name.as_ptr()) {
-            0 => Ok(()),
-            _ => Err(CStr::from_ptr(lua_tostring(lua, -1))
-                .to_string_lossy()
-                .into()),
-        }
-    }
+/// Pushes the function, or why there is none.
+unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
+    // SAFETY: the call is protected.
+    unsafe { luaL_loadbuffer(lua, code.as_ptr().cast(), code.len(), name.as_ptr()) }
 }
 
 unsafe extern "C" fn allocate(
@@ -224,52 +237,50 @@ unsafe extern "C" fn allocate(
     }
 }
 
-/// Pushes what `work` returns and tells how many values that is, or raises its error. `work` allocates nothing in Lua.
-unsafe fn answer(
-    lua: *mut lua_State,
-    work: impl Copy + FnOnce(&mut dyn Host, usize) -> Done<Vec<Value<'static>>>,
-) -> i32 {
-    // SAFETY: called by the interpreter within `Sandbox::call`. Nothing here has to be dropped.
+unsafe extern "C" fn pay(shared: *mut c_void) -> bool {
+    let shared = shared.cast::<Shared>();
+    // SAFETY: within `Sandbox::metered`. Who else uses `running` takes it away meanwhile.
     unsafe {
+        let running = (*shared).running.cast::<Running<'_>>().as_mut();
+        running.is_none_or(|running| running.attempt(&(*shared).arena, |_| Ok(())).is_ok())
+    }
+}
+
+/// Has the host answer the arguments on the stack, into `results`. False: that is an error. Nothing jumps out of here.
+unsafe fn answer(lua: *mut lua_State, shared: *mut Shared) -> bool {
+    // SAFETY: reading allocates nothing in Lua, and `pay` refuses nothing without `running`. The values end with this call.
+    unsafe {
+        let running = replace(&mut (*shared).running, null_mut());
+        let done = (*running.cast::<Running<'_>>()).attempt(&(*shared).arena, |host| {
+            let read = |at| Value::read(lua, at, DEPTH_MAX, host);
+            match &(1..=lua_gettop(lua)).map(read).collect::<Done<Vec<_>>>()?[..] {
+                [Value::Text(name), args @ ..] => host.call(name, args),
+                _ => fail("no such function"),
+            }
+        });
+        (*shared).running = running;
+        let is_done = done.is_ok();
+        (*shared).results = done.unwrap_or_else(|why| vec![Value::text(why)]);
+        is_done
+    }
+}
+
+unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
+    // SAFETY: the prelude calls it only while a script runs. Room on the stack is made first. Nothing here has to be dropped.
+    unsafe {
+        luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
         let mut shared = null_mut();
         lua_getallocf(lua, &mut shared);
         let shared = shared.cast::<Shared>();
-        let running = &mut *(*shared).running.cast::<Running<'_>>();
-        let is_done = running.attempt(&mut (*shared).arena, work);
-        if running.end.is_some() {
-            // From now on each instruction fails, so `pcall` does not help.
-            lua_sethook(lua, Some(count), LUA_MASKCOUNT, 1);
-        }
-        for result in &running.results {
+        let is_done = answer(lua, shared);
+        meter::settle(); // a script that is ended gets no further
+        let results = &(*shared).results;
+        for result in results {
             result.push(lua);
         }
         if !is_done {
             lua_error(lua);
         }
-        running.results.len() as i32
-    }
-}
-
-unsafe extern "C-unwind" fn count(lua: *mut lua_State, _: *mut lua_Debug) {
-    let cost = STEP as usize * INSTRUCTION_COST;
-    // SAFETY: the hook is set by `Sandbox::call` alone.
-    unsafe {
-        answer(lua, |host, weight| {
-            host.spend(cost * weight).map(|()| Vec::new())
-        })
-    };
-}
-
-unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
-    // SAFETY: the prelude calls it only while a script runs. Room on the stack is made first, and the values end with this call.
-    unsafe {
-        luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
-        answer(lua, |host, weight| {
-            let read = |at| Value::read(lua, at, DEPTH_MAX, host, INSTRUCTION_COST * weight);
-            match &(1..=lua_gettop(lua)).map(read).collect::<Done<Vec<_>>>()?[..] {
-                [Value::Text(name), args @ ..] => host.call(name, args),
-                _ => fail("no such function"),
-            }
-        })
+        results.len() as i32
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use mlua_sys::*;
 
-use super::{Done, Host};
+use super::{Done, Host, meter};
 
 /// Of tables within tables.
 pub(super) const DEPTH_MAX: i32 = 128;
@@ -56,7 +56,7 @@ impl<'l> Value<'l> {
         }
     }
 
-    /// Raises no Lua error. A table costs `table_cost`: it may be large and empty.
+    /// Raises no Lua error.
     ///
     /// # Safety
     /// `at` is a place on the stack, from 1 on; there is room for two values for each level of `depth`. `'l` ends with the script.
@@ -65,9 +65,8 @@ impl<'l> Value<'l> {
         at: i32,
         depth: i32,
         host: &mut dyn Host,
-        table_cost: usize,
     ) -> Done<Value<'l>> {
-        host.spend(VALUE_COST)?;
+        host.spend(VALUE_COST + meter::take())?;
         // SAFETY: each value is read as what it is, which allocates nothing. Strings stay, as nothing is collected.
         unsafe {
             Ok(match lua_type(lua, at) {
@@ -85,12 +84,11 @@ impl<'l> Value<'l> {
                 }
                 LUA_TTABLE if depth == 0 => Value::TooDeep,
                 LUA_TTABLE => {
-                    host.spend(table_cost)?;
                     let mut pairs = Vec::new();
                     lua_pushnil(lua);
                     let key = lua_gettop(lua);
                     while lua_next(lua, at) != 0 {
-                        let mut read = |at| Value::read(lua, at, depth - 1, host, table_cost);
+                        let mut read = |at| Value::read(lua, at, depth - 1, host);
                         pairs.push((read(key)?, read(key + 1)?));
                         lua_pop(lua, 1);
                     }
@@ -102,7 +100,7 @@ impl<'l> Value<'l> {
     }
 
     /// # Safety
-    /// Within a protected call. Without memory, Lua jumps out of here: no caller may have anything to drop.
+    /// Within a protected call. Without memory or budget, Lua jumps out of here: no caller may have anything to drop.
     pub(super) unsafe fn push(&self, lua: *mut lua_State) {
         // SAFETY: room is made first.
         unsafe {
