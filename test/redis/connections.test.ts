@@ -8,7 +8,7 @@ import { MiB } from '../../ts/base/limits.js';
 import type { AccessPolicy, Need } from '../../ts/kv/access.js';
 import { array, bulk, bytesOf, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
-import { doorTest, HOST, typed } from './doors.js';
+import { doorTest, HOST, heard, typed } from './doors.js';
 
 function read(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Words[]];
@@ -86,3 +86,24 @@ doorTest(
   },
   { environment: { access } },
 );
+
+doorTest('others are served while a message is compared with costly patterns', async ({ redis, another }) => {
+  const [subscriber, other, channel] = [another(), another(), 'a'.repeat(4_096)];
+  await other.ping();
+  await assert.rejects(other.subscribe(channel.repeat(2)), /exceeds/);
+  await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
+  const [first, all] = [heard(subscriber, 1), heard(subscriber, 4)];
+  const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
+  await first;
+  assert.equal(await Promise.race([all, other.ping()]), 'PONG');
+  assert.deepEqual(
+    (await all).map((message) => message.at(-1)),
+    ['1', '1', '2', '2'],
+  );
+  assert.deepEqual(await published, [2, 2]);
+});
+
+doorTest('a pipeline that takes many turns is answered whole and in order', async ({ port }) => {
+  const counts = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
+  assert.deepEqual((await typed(port, ...counts.map(() => 'incr n\n\nx'))).match(/:\d+/g), counts);
+});

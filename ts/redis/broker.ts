@@ -8,9 +8,10 @@ import { FIRST_KEY } from '../proto/command-batch.js';
 import { Feed } from './feed.js';
 import { matches, prefixOf } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGES, KeyspaceEvents } from './keyspace-events.js';
+import type { Pace } from './pace.js';
 import { bulk, push, refuse } from './replies.js';
 import { ROLL_CALL, RollCall } from './roll-call.js';
-import type { RedisCounts, RedisService, Session } from './session.js';
+import type { RedisCounts, Session, Shared } from './session.js';
 import type { RedisStore } from './store.js';
 
 export type Kind = 'channel' | 'pattern';
@@ -34,12 +35,20 @@ export class Broker {
   readonly rollCall: RollCall;
   readonly #store: RedisStore;
   readonly #counts: RedisCounts;
+  readonly #pace: Pace;
   readonly #logger: Logger;
   readonly #messages: Feed;
   readonly #changes: Feed;
   readonly #listeners = { channel: new Map<string, Listeners>(), pattern: new Map<string, Listeners>() };
 
-  constructor(service: RedisService, store: RedisStore, counts: RedisCounts, logger: Logger) {
+  constructor({
+    service,
+    store,
+    counts,
+    pace,
+    logger,
+  }: Pick<Shared, 'service' | 'store' | 'counts' | 'pace' | 'logger'>) {
+    this.#pace = pace;
     this.#store = store;
     this.#counts = counts;
     this.#logger = logger;
@@ -70,9 +79,11 @@ export class Broker {
   }
 
   /** How many would get a message here. */
-  audience(channel: string): number {
+  async audience(channel: string): Promise<number> {
     let count = this.#listeners.channel.get(channel)?.size ?? 0;
-    for (const [pattern, { size }] of this.#listeners.pattern) if (matches(pattern, channel)) count += size;
+    await this.#pace.each(this.#listeners.pattern.entries(), ([pattern, { size }]) => {
+      if (matches(pattern, channel)) count += size;
+    });
     return count;
   }
 
@@ -82,7 +93,10 @@ export class Broker {
     for (const feed of feeds) feed.hold();
     try {
       const now = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
-      const [since] = await Promise.all([now, before, ...feeds.map((feed) => feed.begun())]);
+      const begun = feeds.map((feed) => feed.begun());
+      const [since] = await Promise.all([now, before, ...begun]);
+      if (feeds.some((feed, i) => feed.begun() !== begun[i]))
+        refuse('TRYAGAIN this node has missed messages meanwhile');
       const { pattern: patterns } = this.#listeners;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
         refuse(`ERR a node takes ${PATTERNS_MAX} different patterns: subscribe to channels instead`);
@@ -120,21 +134,24 @@ export class Broker {
   }
 
   /** To the subscribers of this node; of patterns, to those that `isMeant`. */
-  deliver(
+  async deliver(
     channel: string,
     message: string,
     isMeant: (pattern: string) => boolean,
     revision = Number.POSITIVE_INFINITY,
-  ): void {
+  ): Promise<void> {
     const send = (listeners: Listeners | undefined, ...head: string[]): void => {
       if (listeners === undefined) return;
       const items = [...head, channel, message].map(bulk);
       const [resp2, resp3] = [push(false, items), push(true, items)];
       for (const [session, since] of listeners) if (revision > since) session.line.push(session.resp3 ? resp3 : resp2);
     };
+    await this.#pace.room();
     send(this.#listeners.channel.get(channel), 'message');
-    for (const [pattern, listeners] of this.#listeners.pattern)
-      if (isMeant(pattern) && matches(pattern, channel)) send(listeners, 'pmessage', pattern);
+    await this.#pace.each(this.names('pattern').values(), (pattern) => {
+      const listeners = this.#listeners.pattern.get(pattern);
+      if (listeners && isMeant(pattern) && matches(pattern, channel)) send(listeners, 'pmessage', pattern);
+    });
   }
 
   #feedsOf(kind: Kind, name: string): Feed[] {
@@ -142,17 +159,18 @@ export class Broker {
     return isAboutKeys(kind, name) ? [this.#messages, this.#changes] : [this.#messages];
   }
 
-  #onMessage(change: RawChange): void {
+  async #onMessage(change: RawChange): Promise<void> {
     const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
     const end = 4 + value.readUInt32LE();
     const [channel, message] = [value.toString('latin1', 4, end), value.toString('latin1', end)];
-    if (channel === ROLL_CALL) this.rollCall.hear(message);
-    else this.deliver(channel, message, () => true, this.#revisionOf(change));
+    if (channel === ROLL_CALL) await this.#pace.room().then(() => this.rollCall.hear(message));
+    else await this.deliver(channel, message, () => true, this.#revisionOf(change));
   }
 
-  #onChange(change: RawChange): void {
+  async #onChange(change: RawChange): Promise<void> {
     const isMeant = (pattern: string): boolean => this.events.isConfigured || pattern.startsWith('__');
-    this.events.tell(change, (channel, message) => this.deliver(channel, message, isMeant, this.#revisionOf(change)));
+    for (const [channel, message] of this.events.of(change))
+      await this.deliver(channel, message, isMeant, this.#revisionOf(change));
   }
 
   /** undefined: it may be that of another shard than the first. */

@@ -15,7 +15,7 @@ export interface Logged {
   readonly words: Words;
   readonly keys: Words;
   /** What the door adds to a reply that is no error. */
-  readonly finish?: (reply: Reply) => Reply;
+  readonly finish?: (reply: Reply) => Answer;
 }
 
 export interface Command {
@@ -42,6 +42,6 @@ export function wordAt(words: Words, at: number): Buffer {
   return words[at] ?? Buffer.alloc(0);
 }
 
-export function finished({ finish }: Logged, reply: Reply = ''): Reply {
+export function finished({ finish }: Logged, reply: Reply = ''): Answer {
   return finish === undefined || reply.startsWith('-') ? reply : finish(reply);
 }

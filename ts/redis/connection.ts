@@ -123,11 +123,13 @@ export class Connection implements Line {
     });
   }
 
-  #work(): void {
+  readonly #work = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
     this.#send();
     const isFull = this.#read();
     this.#begin();
+    const mustWait = (isFull || this.#waiting.length > 0) && this.#shared.pace.isSpent;
+    if (mustWait) this.#shared.pace.later(this.#work);
     if (isFull) this.#socket.pause();
     else this.#socket.resume();
     const isOver = this.#isEnding || (this.#farewell !== undefined && this.#waiting.length === 0);
@@ -135,13 +137,14 @@ export class Connection implements Line {
     this.#isEnding = true;
     this.#destroyAfter(LINGER_MS);
     this.#socket.end(this.#farewell ?? '', 'latin1');
-  }
+  };
 
-  /** @returns true: there is no room for more */
+  /** @returns true: there is no room or time for more */
   #read(): boolean {
     try {
       while (this.#farewell === undefined) {
         if (this.#waiting.length >= CALLS_MAX || this.#callBytes >= CALLS_BYTES_MAX) return true;
+        if (this.#reader.heldBytes > 0 && this.#shared.pace.isSpent) return true;
         const words = this.#reader.next();
         if (words === undefined) break;
         const call = callOf(words);
@@ -160,7 +163,7 @@ export class Connection implements Line {
   }
 
   #begin(): void {
-    if (this.#lane === 'read') return;
+    if (this.#lane === 'read' || this.#shared.pace.isSpent) return;
     let begun = 0;
     for (const call of this.#waiting) {
       if (this.#isEnding || this.#due.length >= CALLS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
@@ -169,6 +172,7 @@ export class Connection implements Line {
       if (call.command?.lane === 'write') this.#writesWaiting--;
       this.#run(call, lane);
       begun++;
+      if (this.#shared.pace.isSpent) break;
     }
     this.#waiting.splice(0, begun);
   }

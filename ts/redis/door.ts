@@ -14,6 +14,7 @@ import { type HostPort, hostPortOf, isWildcard } from '../transport/address.js';
 import { Broker } from './broker.js';
 import { Connection } from './connection.js';
 import type { DoorStatus } from './other-doors.js';
+import { Pace } from './pace.js';
 import { Recent } from './recent.js';
 import { Sentinel } from './sentinel.js';
 import type { RedisCounts, RedisService, Shared } from './session.js';
@@ -83,7 +84,8 @@ export class RedisDoor {
     const { logger, listen, advertise } = this.#options;
     const { counts } = this;
     const store = new RedisStore({ link: new LocalLink(service) });
-    const broker = new Broker(service, store, counts, logger);
+    const pace = new Pace(this.#clock);
+    const broker = new Broker({ service, store, counts, pace, logger });
     const sentinel = new Sentinel(service, broker);
     const [scripts, cursors] = [new Recent(SCRIPTS_BYTES_MAX), new Recent(CURSORS_BYTES_MAX)];
     this.#shared = {
@@ -95,6 +97,7 @@ export class RedisDoor {
       cursors,
       sessions: new Set(),
       counts,
+      pace,
       clock: this.#clock,
       logger,
     };

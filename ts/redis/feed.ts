@@ -10,7 +10,8 @@ const LINGER_MS = 10_000;
 export interface FeedReader {
   /** Bit n: changes of kind n. */
   readonly kinds: number;
-  onChange(change: RawChange): void;
+  /** The next one waits for it. */
+  onChange(change: RawChange): Promise<void>;
   /** Changes were missed. */
   onLost(error: unknown): void;
 }
@@ -60,7 +61,7 @@ export class Feed {
 
   async #follow(begun: Promise<Trail[]>, signal: AbortSignal): Promise<void> {
     for await (const { changes } of follow(this.#parts, await begun, this.#reader.kinds, signal))
-      for (const change of changes) this.#reader.onChange(change);
+      for (const change of changes) if (!signal.aborted) await this.#reader.onChange(change);
   }
 
   #stop(): void {

@@ -47,11 +47,11 @@ export class KeyspaceEvents {
     this.isConfigured = true;
   }
 
-  tell({ kind, cause, key }: RawChange, publish: (channel: string, message: string) => void): void {
+  *of({ kind, cause, key }: RawChange): Iterable<[channel: string, message: string]> {
     for (const event of BY_CAUSE[cause] ?? BY_KIND[kind] ?? []) {
       if (!this.#letters.includes(event.charAt(0))) continue;
-      if (this.#letters.includes('K')) publish(`__keyspace@0__:${textOf(key)}`, event.slice(1));
-      if (this.#letters.includes('E')) publish(`__keyevent@0__:${event.slice(1)}`, textOf(key));
+      if (this.#letters.includes('K')) yield [`__keyspace@0__:${textOf(key)}`, event.slice(1)];
+      if (this.#letters.includes('E')) yield [`__keyevent@0__:${event.slice(1)}`, textOf(key)];
     }
   }
 }

@@ -22,7 +22,6 @@ import {
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** So much is matched in one turn. */
 const PAGE_BYTES = 32 * KiB;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
@@ -37,11 +36,17 @@ async function* pagesOf({ shared, line }: Session, pattern: string, o: { gt?: Bu
   }
 }
 
+async function matchesIn({ shared }: Session, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
+  const found: Uint8Array[] = [];
+  await shared.pace.each(page.values(), (key) => matches(pattern, textOf(key)) && found.push(key));
+  return found;
+}
+
 function keys(session: Session, words: Words): Promise<Reply> {
   return gathering(session, async (keep) => {
     const [pattern, found] = [textOf(words[1]), [] as Reply[]];
     for await (const page of pagesOf(session, pattern))
-      found.push(...page.filter((key) => matches(pattern, textOf(key))).map(keep));
+      found.push(...(await matchesIn(session, page, pattern)).map(keep));
     return array(found);
   });
 }
@@ -71,8 +76,8 @@ function scan(session: Session, words: Words): Promise<Reply> {
     const found: Reply[] = [];
     let [left, cursor] = [type === 'string' ? limit : 0, '0'];
     for await (const page of pagesOf(session, pattern, { limit: left, ...(gt && { gt }) })) {
+      found.push(...(await matchesIn(session, page, pattern)).map(keep));
       for (const key of page) {
-        if (matches(pattern, textOf(key))) found.push(keep(key));
         if (--left > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
         cursors.add(cursor, key);

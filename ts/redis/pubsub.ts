@@ -1,10 +1,14 @@
 // The commands of publishers and subscribers. For access, a channel counts as the key of that name.
+import { LIMITS } from '../base/limits.js';
 import { rangeOf } from '../client/range.js';
 import { needOfKey, OBSERVE } from '../kv/access.js';
 import { isAboutKeys, type Kind } from './broker.js';
 import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
-import { array, bulk, bytesOf, integer, nil, push, textOf } from './replies.js';
+import { array, bulk, bytesOf, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
+
+/** Nothing is ever sent to a longer one. */
+const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
 
 function subscribes(word: string, kind: Kind): Command {
   return {
@@ -21,6 +25,7 @@ function subscribes(word: string, kind: Kind): Command {
     async run(session, words) {
       const names = words.slice(1).map(textOf);
       if (kind === 'pattern') names.forEach(demandPattern);
+      if (names.some(({ length }) => length > CHANNEL_BYTES_MAX)) refuse('ERR channel exceeds maximum allowed size');
       const joined = session.shared.broker.join(session, kind, names, session.subscribing);
       session.subscribing = joined.catch(() => undefined);
       const counts = await joined;
@@ -57,7 +62,7 @@ export const PUBSUB: Commands = {
     logged: ({ shared }, words) => ({
       words,
       keys: [],
-      finish: () => integer(shared.broker.audience(textOf(words[1]))),
+      finish: () => shared.broker.audience(textOf(words[1])).then(integer),
     }),
   },
   'pubsub|numsub': {
@@ -77,15 +82,16 @@ export const PUBSUB: Commands = {
   },
   'pubsub|channels': {
     arity: -2,
+    lane: 'alone',
     needs: READS_ALL,
-    run({ shared }, words) {
+    async run({ shared }, words) {
       const pattern = words.length > 2 ? demandPattern(textOf(words[2])) : '*';
-      return array(
-        shared.broker
-          .names('channel')
-          .filter((name) => matches(pattern, name))
-          .map(bulk),
+      const found: Reply[] = [];
+      await shared.pace.each(
+        shared.broker.names('channel').values(),
+        (name) => matches(pattern, name) && found.push(bulk(name)),
       );
+      return array(found);
     },
   },
 };

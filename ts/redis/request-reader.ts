@@ -126,6 +126,7 @@ export class RequestReader {
     if (end < 0) return undefined;
     const line = this.#bytes.toString('latin1', this.#start, end);
     this.#start = this.#at;
+    if (line.length === 0) return [];
     // A web page can make a browser send commands as the body of a request.
     if (/^(post|host:) /i.test(line)) broken('this port speaks the Redis protocol, not HTTP');
     return Array.from(line.matchAll(WORD), unquoted).map(bytesOf);

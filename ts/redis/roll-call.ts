@@ -10,6 +10,8 @@ import type { RedisStore } from './store.js';
 export const ROLL_CALL = '\0eraft:numsub';
 /** A node that has not answered by then is not counted. */
 const WAIT_MS = 2_000;
+const CHANNELS_MAX = 10_000;
+const TOO_MANY = 'ERR too many channels: ask for fewer';
 
 export class RollCall {
   readonly #service: RedisService;
@@ -26,6 +28,7 @@ export class RollCall {
   }
 
   async count(channels: readonly string[]): Promise<number[]> {
+    if (channels.length > CHANNELS_MAX) refuse(TOO_MANY);
     const others = (await doorsOf(this.#service)).filter((door) => !door.isOwn && door.hasSubscribers);
     const awaited = new Set(others.map(({ node }) => node));
     let sums = channels.map(this.#countHere);
@@ -54,7 +57,7 @@ export class RollCall {
   }
 
   hear(message: string): void {
-    const [what, id = '', ...rest] = message.split(' ');
+    const [what, id = '', ...rest] = message.split(' ', 3 + CHANNELS_MAX); // clients can publish here, too
     if (what === 'tell') this.#open.get(id)?.(rest.map(Number));
     if (what !== 'ask' || this.#open.has(id)) return;
     const counts = rest.map((channel) => this.#countHere(Buffer.from(channel, 'hex').toString('latin1')));
@@ -64,6 +67,6 @@ export class RollCall {
   async #say(words: readonly (string | number)[]): Promise<void> {
     const commands = [['publish', ROLL_CALL, words.join(' ')].map(bytesOf)];
     const result = await this.#store.run({ commands, keys: [], resp3: false });
-    if (result.replies()[0]?.startsWith('-')) refuse('ERR too many channels: ask for fewer');
+    if (result.replies()[0]?.startsWith('-')) refuse(TOO_MANY);
   }
 }

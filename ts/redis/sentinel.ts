@@ -42,7 +42,7 @@ export class Sentinel {
       if (master === undefined || master.node === old.node) continue;
       this.#told.set(name, master);
       const news = [name, old.host, old.port, master.host, master.port].join(' ');
-      this.#broker.deliver('+switch-master', news, (pattern) => pattern.includes('switch-master'));
+      void this.#broker.deliver('+switch-master', news, (pattern) => pattern.includes('switch-master'));
     }
   }
 }

@@ -7,6 +7,7 @@ import { type AccessPolicy, type Caller, identify } from '../kv/access.js';
 import type { ClusterStatus } from '../kv/status.js';
 import type { Broker } from './broker.js';
 import { finished, type Logged } from './command.js';
+import type { Pace } from './pace.js';
 import type { Recent } from './recent.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
@@ -45,6 +46,7 @@ export interface Shared {
   readonly cursors: Recent;
   readonly sessions: Set<Session>;
   readonly counts: RedisCounts;
+  readonly pace: Pace;
   readonly clock: Clock;
   readonly logger: Logger;
 }

@@ -89,9 +89,10 @@ function encode({ commands, keys, resp3, watched = [], ifUnchanged }: Request): 
   const parts: Command[] = [];
   for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, bytesOf(key), bytesOf(stamp)));
   // A shard is a range: with the least key and the greatest it has all.
-  const sorted = keys.filter(isPossibleKey).sort(Buffer.compare);
-  const key = sorted[0] ?? parts[0]?.key ?? FIRST_KEY;
-  if (sorted.length > 1) parts.push(command(COMMAND.uses, sorted.at(-1) ?? key));
+  const possible = keys.filter(isPossibleKey);
+  const outermost = (side: number): Buffer => possible.reduce((a, b) => (Buffer.compare(a, b) === side ? a : b));
+  const key = possible.length > 0 ? outermost(-1) : (parts[0]?.key ?? FIRST_KEY);
+  if (possible.length > 1) parts.push(command(COMMAND.uses, outermost(1)));
   const flags = (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0);
   const value = listOf(commands.map(listOf));
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: Date.now() }, ...parts];

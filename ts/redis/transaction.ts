@@ -125,7 +125,7 @@ export class Transaction {
     const replies: Reply[] = [];
     let room = REQUEST_BYTES_MAX;
     for (const step of steps) {
-      if (typeof step !== 'function') replies.push(finished(step, ofLog.pop()));
+      if (typeof step !== 'function') replies.push(await finished(step, ofLog.pop()));
       else {
         const reply = room > 0 ? await settled(step) : '-ERR not run: the reply is too large already\r\n';
         room -= reply.length;
