@@ -115,7 +115,7 @@ test('what needs several keys at one moment works within a shard, and is refused
     await settled(b, Promise.allSettled(good));
     for (const call of wrong) {
       assert.deepEqual(told(call), ['ERAFT_CROSS_SHARD', 'not-applied', false], when);
-      assert.match(String(call.error), /"a" and "z" are in two\. Make single calls/);
+      assert.match(String(call.error), /"a" and "z" are in two\. Choose keys/);
     }
     for (const call of good) await call;
   }

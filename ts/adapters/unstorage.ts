@@ -20,6 +20,7 @@ export interface EraftDriverOptions {
 /** `createStorage({ driver: eraftDriver({ store }) })`. Items expire in the store, and `watch` tells of everybody's changes. */
 export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDriverOptions> {
   const { store, prefix = 'unstorage:', ttl = 0, onWatchError = (error) => process.emitWarning(error) } = options;
+  if (store === undefined) throw new TypeError('the driver needs its store as an option: eraftDriver({ store })');
   const connection = new Connection(store, 'utf8', 'bytes');
   const watches = new Set<Unwatch>();
   const get = async (key: string): Promise<Buffer | null> => {

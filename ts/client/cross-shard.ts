@@ -23,7 +23,7 @@ export function crossShard(what: string, where: string): EraftError {
   return new EraftError(
     'ERAFT_CROSS_SHARD',
     `${what} needs all its keys at one moment, which works within one shard alone: ${where}. ` +
-      'Make single calls, or choose keys that are in one shard',
+      'Choose keys that are in one shard; or make single calls, which are not atomic together',
   );
 }
 

@@ -52,7 +52,7 @@ export function shardsIn(cursor: string): number {
 
 /** All trails are within `range`. @throws TypeError: no cursor. RangeError: one of another range */
 export function decodeCursor(cursor: unknown, range: Range): Trail[] {
-  const noCursor = (): TypeError => new TypeError('cursor must be one that a watch has given out, unchanged');
+  const noCursor = (): TypeError => new TypeError('cursor must be a string that a watch has given out, unchanged');
   const bytes = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));
   const [cluster = '', last, ...each] = typeof cursor === 'string' ? cursor.split('~') : [];
   if (!/^[\da-f]{32}$/.test(cluster) || each.length === 0) throw noCursor();

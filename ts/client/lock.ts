@@ -117,7 +117,7 @@ class Claim {
     if (isTaken)
       throw new EraftError(
         'ERAFT_LOCK_TAKEN',
-        `the lock ${shown(this.#name)} is taken: wait longer, or call again later`,
+        `the lock ${shown(this.#name)} is taken: somebody holds it or waits for it, or a key of this name was put`,
       );
     const why = failure?.retryable === true ? failure.message : 'the cluster has not answered in time';
     throw this.#notTaken(why, failure);

@@ -6,6 +6,9 @@ import type { CallOptions, Condition, Expiring, Operation, ReadOptions } from '.
 import type { Command } from './write-intake.js';
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
+const LIKE_TTL: ReadonlySet<string> = new Set(
+  'ttlMs ttlms ttlMS ttl TTL ttlSeconds ex EX px PX expire expires expiresIn expiry maxAge'.split(' '),
+);
 const NOTHING = new Uint8Array(0);
 
 /** @throws TypeError */
@@ -20,9 +23,20 @@ export function demandNames(call: string, o: object, names: readonly string[]): 
     throw new TypeError(`${call} has no option ${JSON.stringify(other)}; it has ${names.join(', ')}`);
 }
 
+/** A key that was meant to expire and does not would go unnoticed for long. @throws TypeError */
+export function noTtl(o: object | undefined): 0 {
+  for (const name in o) {
+    if (!LIKE_TTL.has(name) || Reflect.get(o, name) === undefined) continue;
+    throw new TypeError(
+      `there is no option ${name} here: keys expire by ttlMs, in milliseconds, of put, increment and compareAndSwap`,
+    );
+  }
+  return 0;
+}
+
 /** 0: none. @throws TypeError, RangeError */
 export function ttlOf(o: Expiring | undefined): number {
-  if (o?.ttlMs === undefined) return 0;
+  if (o?.ttlMs === undefined) return noTtl(o);
   demandInteger(o.ttlMs, 'ttlMs', 1);
   return o.ttlMs;
 }
@@ -108,7 +122,7 @@ export function operationCommand(operation: Operation): Command {
   const kinds = ['put', 'append', 'delete', 'increment'].filter((name) => Object.hasOwn(operation, name));
   if (kinds.length !== 1) throw new TypeError('an operation has one of put, append, delete and increment');
   if ('put' in operation) return withValue(COMMAND.put, operation.put, operation.value, ttlOf(operation));
-  if ('ttlMs' in operation && !('increment' in operation)) throw new TypeError('only put and increment take ttlMs');
+  if (!('increment' in operation)) noTtl(operation);
   if ('append' in operation) return withValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     demandBytes(operation.delete, 'key');

@@ -38,6 +38,7 @@ import {
   demandOptions,
   flagOf,
   incrementCommand,
+  noTtl,
   operationCommand,
   readModeOf,
   signalOf,
@@ -167,7 +168,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return new Promise((resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(suffix, 'suffix');
-      this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, 0)], o);
+      this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, noTtl(o))], o);
     });
   }
 
@@ -216,7 +217,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return new Promise((resolve, reject) => {
       if (!Array.isArray(ops)) throw new TypeError('operations must be an array');
       demandOptions(o);
-      if (o !== undefined && 'ttlMs' in o) throw new TypeError('ttlMs belongs to the operations of a transaction');
+      noTtl(o);
       if (o?.when !== undefined && !Array.isArray(o.when)) throw new TypeError('when must be an array of conditions');
       const conditions = (o?.when ?? []).map(conditionCommand);
       const parts = [...conditions, ...ops.map(operationCommand)];

@@ -32,6 +32,8 @@ export interface QueryOptions extends CallOptions {
 
 /** @throws TypeError */
 export function demandStateMachine(machine: Partial<StateMachine> | undefined): void {
+  if (typeof machine === 'function')
+    throw new TypeError('stateMachine must be an object, not its class: is a new missing?');
   for (const name of ['apply', 'query', 'snapshot', 'restore'] as const) {
     if (typeof machine?.[name] !== 'function')
       throw new TypeError(`stateMachine must be an object with apply, query, snapshot and restore: ${name} is missing`);

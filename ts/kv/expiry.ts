@@ -15,6 +15,11 @@ const HOLD_MS_MAX = 100;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
+/** A write that changes nothing, and whose record tells the time. */
+export function timeFrame(group: number): Uint8Array {
+  return loneCommandFrame(group, COMMAND.expire, '');
+}
+
 /**
  * What the leader of a group does for keys with a time to live. They expire by log time, so that has to go on while nobody writes.
  *
@@ -59,6 +64,11 @@ export class Expiry {
     return this.#context.clock.now() < this.#holdUntil;
   }
 
+  /** Would time be lost if this leader went now? */
+  get isCounting(): boolean {
+    return this.#dueAt !== NEVER && this.#group.isCurrent;
+  }
+
   stop(): void {
     this.#timer?.cancel();
     this.#timerAt = NEVER;
@@ -91,7 +101,7 @@ export class Expiry {
   }
 
   #writeTime(): void {
-    this.#write(loneCommandFrame(this.#group.id, COMMAND.expire, ''));
+    this.#write(timeFrame(this.#group.id));
   }
 
   #write(frame: Uint8Array): void {

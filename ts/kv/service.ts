@@ -155,6 +155,11 @@ export class KvService implements HostService<Pending> {
     return this.#host.atlas.shards.length;
   }
 
+  /** Groups that are led here, and have keys that expire. */
+  get timedGroups(): number[] {
+    return [...this.#shards.all].filter(([, { expiry }]) => expiry.isCounting).map(([group]) => group);
+  }
+
   /** Is the shard of this key one of several, and without a leader? */
   isLeaderless(key: Bytes): boolean {
     const { atlas } = this.#host;

@@ -34,15 +34,15 @@ export class Shard implements GroupListener<Pending> {
   readonly hints: LeaderHints;
   readonly #context: KvContext;
   readonly #shared: ShardsShared;
-  readonly #expiry: Expiry;
+  readonly expiry: Expiry;
   /** null: nobody has watched it. */
   #feed: ChangeFeed | null = null;
 
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
     this.group = group;
     this.writes = new Writes(context, group, shared.proposals);
-    this.#expiry = new Expiry(context, group);
-    this.reads = new Reads(context, group, shared.reads, this.#expiry);
+    this.expiry = new Expiry(context, group);
+    this.reads = new Reads(context, group, shared.reads, this.expiry);
     this.waiting = new WaitingForLeader(context, shared.waiting, () => shared.expectLeader(this));
     this.hints = new LeaderHints(context.host.membership.id, group.id);
     this.#context = context;
@@ -56,7 +56,7 @@ export class Shard implements GroupListener<Pending> {
   }
 
   onApplied(): void {
-    this.#expiry.onApplied();
+    this.expiry.onApplied();
     this.#feed?.onApplied();
   }
 
@@ -96,6 +96,6 @@ export class Shard implements GroupListener<Pending> {
 
   failAll(error: (inDoubt: boolean) => EraftError): void {
     for (const part of [this.writes, this.reads, this.waiting, this.#feed]) part?.failAll(error);
-    this.#expiry.stop();
+    this.expiry.stop();
   }
 }

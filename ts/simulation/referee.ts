@@ -82,7 +82,12 @@ export class Referee {
     const { invariant, state } = this.#world.settings;
     const { name, machine, count } = subject;
     try {
-      if (invariant?.(machine) === false) throw new Error('it returned false');
+      const verdict: unknown = invariant?.(machine);
+      if (verdict === false) throw new Error('it returned false');
+      if (verdict instanceof Promise) {
+        verdict.catch(() => undefined);
+        throw new Error('it returned a promise, and must answer at once');
+      }
     } catch (cause) {
       const what = `${name} breaks the invariant after ${count} commands: ${messageOf(cause)}`;
       this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', what, cause);
