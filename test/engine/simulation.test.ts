@@ -51,6 +51,10 @@ const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { co
       },
     },
   ],
+  'an apply that forgets byteOffset': [
+    'determinism',
+    { apply: (commands) => commands.map(({ buffer }) => new Uint8Array(buffer)[0] ?? 0) },
+  ],
   'results that are missing': ['threw', { apply: () => [] }],
   'a snapshot that leaves something out': ['snapshot', { snapshot: () => [] }],
   'a snapshot that throws': ['snapshot', { snapshot: () => assert.fail() }],

@@ -2,6 +2,7 @@
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import type { KeyValue } from '../client/key-value.js';
 import { type IteratorOptions, LevelIterator, type LevelRange, scanRange } from './level-iterator.js';
 import { deleteAll, each } from './many.js';
 import { Connection, type Source } from './source.js';
@@ -33,6 +34,8 @@ const TOO_WIDE = ['ERAFT_CROSS_SHARD', 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
   readonly #connection: Connection<'bytes', 'bytes'>;
   readonly #prefix: Uint8Array;
+  /** Level calls nothing before `_open`. Called without an await in between, it copies buffers before their owner uses them again. */
+  #kv!: KeyValue;
 
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
     demandBytes(prefix, 'prefix');
@@ -43,7 +46,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _open(): Promise<void> {
-    await this.#connection.open();
+    this.#kv = await this.#connection.open();
   }
 
   protected _close(): Promise<void> {
@@ -51,12 +54,12 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return (await this.#connection.open()).get(this.#stored(key));
+    return await this.#kv.get(this.#stored(key));
   }
 
   protected async _getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     const stored = keys.map((key) => this.#stored(key));
-    const kv = await this.#connection.open();
+    const kv = this.#kv;
     try {
       return (await kv.getMany(stored)).map((entry) => entry?.value);
     } catch (error) {
@@ -66,34 +69,33 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _has(key: Uint8Array): Promise<boolean> {
-    return (await this.#connection.open()).has(this.#stored(key));
+    return await this.#kv.has(this.#stored(key));
   }
 
   protected _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
-    return each(keys, (key) => this._has(key));
+    return each(
+      keys.map((key) => this.#stored(key)),
+      (key) => this.#kv.has(key),
+    );
   }
 
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    await (await this.#connection.open()).put(this.#stored(key), value);
+    await this.#kv.put(this.#stored(key), value);
   }
 
   protected async _del(key: Uint8Array): Promise<void> {
-    await (await this.#connection.open()).delete(this.#stored(key));
+    await this.#kv.delete(this.#stored(key));
   }
 
   protected async _batch(operations: BatchOperation[]): Promise<void> {
     const ours = operations.map((op) =>
       op.type === 'put' ? { put: this.#stored(op.key), value: op.value } : { delete: this.#stored(op.key) },
     );
-    await (await this.#connection.open()).transact(ours);
+    await this.#kv.transact(ours);
   }
 
   protected async _clear(range: LevelRange): Promise<void> {
-    await deleteAll(
-      await this.#connection.open(),
-      scanRange(this.#prefix, range),
-      range.limit < 0 ? undefined : range.limit,
-    );
+    await deleteAll(this.#kv, scanRange(this.#prefix, range), range.limit < 0 ? undefined : range.limit);
   }
 
   protected _iterator(options: IteratorOptions): object {

@@ -1,16 +1,28 @@
 // Calls of any size, over any number of shards.
+import { EraftError } from '../base/errors.js';
 import type { Bytes, KeyValue, ScanOptions } from '../client/key-value.js';
 
-/** Calls of one turn travel together; so many fit the queue of a client unless values are very large. */
-const CALLS_AT_ONCE = 256;
+/** Calls of one turn travel together; so many fit the queue of a client even with the largest values. */
+const CALLS_AT_ONCE = 48;
 /** Others wait while a deletion walks its keys. */
 const KEYS_OF_A_DELETION = 10_000;
 
 export async function each<T, R>(items: readonly T[], call: (item: T) => Promise<R>): Promise<R[]> {
   const results: R[] = [];
-  for (let at = 0; at < items.length; at += CALLS_AT_ONCE)
-    results.push(...(await Promise.all(items.slice(at, at + CALLS_AT_ONCE).map(call))));
+  for (let at = 0; at < items.length; at += CALLS_AT_ONCE) {
+    const settled = await Promise.allSettled(items.slice(at, at + CALLS_AT_ONCE).map(call));
+    const errors = settled.flatMap((one) => (one.status === 'rejected' ? [one.reason] : []));
+    for (const one of settled) if (one.status === 'fulfilled') results.push(one.value);
+    if (errors.length === 0) continue;
+    throw errors.find(({ outcome }) => outcome === 'unknown') ?? (results.length > 0 ? ofPart(errors[0]) : errors[0]);
+  }
   return results;
+}
+
+/** That one call was not applied says nothing of those beside it. */
+function ofPart(cause: unknown): unknown {
+  if (!EraftError.is(cause) || cause.outcome !== 'not-applied') return cause;
+  return new EraftError('ERAFT_OUTCOME_UNKNOWN', `only a part of the call was done: ${cause.message}`, { cause });
 }
 
 /** Not atomic. */
@@ -19,8 +31,10 @@ export async function deleteAll<K, V>(
   range: ScanOptions,
   limit = Number.POSITIVE_INFINITY,
 ): Promise<void> {
-  for (let left = limit; left > 0; left -= KEYS_OF_A_DELETION) {
-    const { count } = await kv.deleteRange({ gte: '', ...range, limit: Math.min(left, KEYS_OF_A_DELETION) });
+  for (let done = 0; done < limit; done += KEYS_OF_A_DELETION) {
+    const { count } = await kv
+      .deleteRange({ gte: '', ...range, limit: Math.min(limit - done, KEYS_OF_A_DELETION) })
+      .catch((error) => Promise.reject(done > 0 ? ofPart(error) : error));
     if (count < KEYS_OF_A_DELETION) return;
   }
 }

@@ -10,6 +10,8 @@ export const CHUNKS_SENT_MAX = 4;
 /** Taken from the machine and not yet written. A state that fits holds `apply` up only while it is copied. */
 const CHUNKS_HELD_MAX = 256;
 const RETRY_MS = 2_000;
+/** For the machine to give the pieces of one chunk. `apply` waits meanwhile. */
+const STALL_MS = 60_000;
 
 export interface SnapshotOptions {
   readonly clock: Clock;
@@ -89,6 +91,26 @@ export class Snapshots {
     await rows.dropBatchesUpTo(before); // later ones stay: who lags a little needs no snapshot
   }
 
+  async *#unstalled(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
+    try {
+      for (;;) {
+        const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
+          const timer = this.#o.clock.after(STALL_MS, () =>
+            reject(new Error(`the pieces of the snapshot have stalled for ${STALL_MS} ms`)),
+          );
+          chunks
+            .next()
+            .finally(() => timer.cancel())
+            .then(resolve, reject);
+        });
+        if (next.done === true) return;
+        yield next.value;
+      }
+    } finally {
+      chunks.return(undefined).catch(() => undefined); // not awaited: it may never go on
+    }
+  }
+
   /** Resolves when the last piece is taken, with the writes that may still be under way. */
   async #send(
     id: number,
@@ -96,7 +118,7 @@ export class Snapshots {
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
     let [count, bytes] = [0, 0];
-    for await (const chunk of chunksOf(pieces, this.#o.chunkBytes)) {
+    for await (const chunk of this.#unstalled(chunksOf(pieces, this.#o.chunkBytes))) {
       const n = count++;
       bytes += chunk.length;
       const write = Promise.resolve(writes.at(-CHUNKS_SENT_MAX)).then(() => this.#rows.putChunk(id, n, chunk));

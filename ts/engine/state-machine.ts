@@ -45,6 +45,7 @@ export function resultsOf(machine: StateMachine, commands: readonly Uint8Array[]
   const { length } = commands;
   const results = machine.apply(commands);
   if (Array.isArray(results) && results.length === length) return results;
+  Promise.resolve(results).catch(() => undefined); // of an async apply, which must not end the process
   throw new TypeError(`apply must return an array with one result for each command (${length}), and no promise`);
 }
 

@@ -1,4 +1,5 @@
 // Which front serves: the fast one where it loads, the portable one elsewhere.
+import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { Front, FrontHandlers, FrontOptions } from './front.js';
@@ -15,7 +16,8 @@ export async function openFront(
   handlers: FrontHandlers,
   logger: Logger,
 ): Promise<Front> {
-  if (choice === 'ws') return openNodeFront(options, handlers);
+  // A worker that is terminated while uWebSockets.js listens in it aborts the whole process.
+  if (choice === 'ws' || (choice === 'auto' && !isMainThread)) return openNodeFront(options, handlers);
   try {
     return await openUwsFront(options, handlers);
   } catch (error) {

@@ -156,7 +156,12 @@ export class Referee {
   #step(subject: Subject, commands: readonly Uint8Array[]): string[] {
     subject.count += commands.length;
     const call = `apply([${commands.map(textOf).join(', ')}])`;
-    return this.#call(subject, call, () => resultsOf(subject.machine, commands.map(copyBytes))).map(shown);
+    return this.#call(subject, call, () =>
+      resultsOf(
+        subject.machine,
+        commands.map((command) => amid(subject.name, command)),
+      ),
+    ).map(shown);
   }
 
   #call<T>({ isRestored }: Subject, call: string, run: () => T): T {
@@ -192,4 +197,11 @@ function textOf(bytes: Bytes = ''): string {
 
 async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
   yield* pieces;
+}
+
+/** A copy in the middle of other bytes, as real commands are: who forgets `byteOffset` reads something else on each replica. */
+function amid(name: string, command: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));
+  bytes.set(command, 7);
+  return bytes.subarray(7, 7 + command.length);
 }
