@@ -52,7 +52,7 @@ test('what is refused changes nothing, and disturbs no other call', async () => 
   await assert.rejects(replica.query(null), /no such thing/);
   assert.equal(await replica.propose('c'), 2);
   await assert.rejects(place.open('b', { stateMachine }), /opened before/);
-  await assert.rejects(place.open('b', { stateMachine: List as never }), /must be an object with/);
+  await assert.rejects(place.open('b', { stateMachine: List as never }), /is a new missing/);
   await assert.rejects(place.open('b', { snapshotAfterByte: 1 } as never), /Did you mean 'snapshotAfterBytes'/);
 });
 
