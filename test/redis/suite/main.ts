@@ -2,6 +2,7 @@
 //
 // The sources are those of Debian 12, fetched into the user's cache folder, or a folder with Redis 7.0. A test is left out when it uses
 // a command that eraft does not have, or when differences.ts names it. All others must pass.
+import { execFileSync } from 'node:child_process';
 import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -14,9 +15,16 @@ import { freePort } from '../../cluster/ports.js';
 import { DIFFERENCES } from './differences.js';
 
 const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];
-const DEBIAN =
-  'deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main';
+const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg';
 const NOT_TAGGED = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
+
+/** Where this machine gets Debian 12 from. */
+function mirror(): string {
+  const args = ['indextargets', '--no-release-info', '--format', '$(REPO_URI) $(RELEASE) $(COMPONENT)'];
+  const [, found] = /^(\S+) bookworm main$/m.exec(execFileSync('apt-get', args, { encoding: 'utf8' })) ?? [];
+  if (found === undefined) throw new Error('apt knows no source of Debian 12: give --source, a folder with Redis 7.0');
+  return found;
+}
 
 /** With a list of packages of its own: nothing changes on the machine. */
 function fetchSources(place: Workplace): Promise<string> {
@@ -24,7 +32,7 @@ function fetchSources(place: Workplace): Promise<string> {
     const cwd = join(place.folder, 'apt');
     mkdirSync(join(cwd, 'partial'), { recursive: true });
     const list = join(place.folder, 'sources.list');
-    writeFileSync(list, `${DEBIAN}\n`);
+    writeFileSync(list, `deb-src [signed-by=${KEYRING}] ${mirror()} bookworm main\n`);
     const options = [`Etc::SourceList=${list}`, 'Etc::SourceParts=-', `State::Lists=${cwd}`, `Cache=${cwd}`].map(
       (each) => `-oDir::${each}`,
     );
