@@ -4,3 +4,4 @@ export { Client, type ClientEvents, type ClientOptions, type ClientState } from 
 export type { Cluster, Configuration, NodeInfo, ShardInfo } from './client/cluster.js';
 export type * from './client/key-value.js';
 export type { Compaction } from './proto/backup-frames.js';
+export type { ClientTlsOptions } from './tls/options.js';

@@ -13,3 +13,4 @@ export { type Members, Replica, type ReplicaEvents, type ReplicaOptions } from '
 export type { QueryOptions, StateMachine } from './engine/state-machine.js';
 export type { MetricsSnapshot } from './kv/metrics.js';
 export type { Compaction } from './proto/backup-frames.js';
+export type { TlsOptions } from './tls/options.js';

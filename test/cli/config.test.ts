@@ -106,17 +106,11 @@ test('values that contradict each other are refused', () => {
 });
 
 test('listening beyond this machine needs to be said', () => {
-  assert.match(refused(() => serveConfig(load({ listen: '10.0.0.1:2460' }))).message, /reachable from other machines/);
+  assert.throws(() => serveConfig(load({ listen: '10.0.0.1:2460' })), /reachable from other machines/);
   const peers = '1=10.0.0.1:2470,2=10.0.0.2:2470';
-  assert.match(refused(() => serveConfig(load({ peers }))).message, /peerListen 10\.0\.0\.1:2470 is reachable/);
-  assert.equal(
-    serveConfig(load({ peers, listen: '10.0.0.1:2460', allowInsecureListen: true })).listen.host,
-    '10.0.0.1',
-  );
-  assert.match(
-    refused(() => serveConfig(load({ listen: '0.0.0.0:2460', allowInsecureListen: 'true' }))).advice,
-    /--advertise/,
-  );
+  assert.throws(() => serveConfig(load({ peers })), /for nodes, 10\.0\.0\.1:2470, is reachable/);
+  assert.equal(serveConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
+  assert.match(refused(() => serveConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
   for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) serveConfig(load({ listen: `${host}:1` }));
 });
 

@@ -33,8 +33,8 @@ storesTest('what is unsafe or cannot work is refused, and the store serves after
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);
   const refused = (options: object, message: RegExp) =>
     assert.rejects(store.serve(options as ServeOptions), { code: 'ERAFT_CONFIG', message });
-  await refused({ listen: '0.0.0.0:0' }, /allowInsecureListen/);
-  await refused({ listen: '0.0.0.0:0', allowInsecureListen: true }, /advertise/);
+  await refused({ listen: '0.0.0.0:0' }, /insecure/);
+  await refused({ listen: '0.0.0.0:0', insecure: true }, /advertise/);
   await refused({ ...ANY, connectionsMax: 1 }, /limits: /);
   const taken = await other.serve(ANY);
   await assert.rejects(store.serve({ listen: taken.address }), { code: 'ERAFT_PORT_IN_USE' });

@@ -44,6 +44,7 @@ export const ERRORS = {
   // The caller.
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
+  ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' }, // a certificate, or TLS on one side alone
   // The replica and its environment.
   ERAFT_CONFIG: { wire: 40, retryable: false, outcome: 'none' },
   ERAFT_DATA_LOCKED: { wire: 41, retryable: false, outcome: 'none' },

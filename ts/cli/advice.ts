@@ -33,6 +33,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_CROSS_SHARD: 'make single calls, or choose keys that are in one shard',
   ERAFT_UNAUTHENTICATED: 'ask the operator of the cluster for access',
   ERAFT_FORBIDDEN: 'ask the operator of the cluster for the right that the message names',
+  ERAFT_TLS: 'correct the certificate or the option that the message names',
   ERAFT_CONFIG: 'correct the option that the message names',
   ERAFT_DATA_LOCKED: 'stop the process that the message names, or use another folder',
   ERAFT_DATA_MISMATCH: 'correct the options, or use the folder that belongs to them, or an empty one',

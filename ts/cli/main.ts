@@ -17,6 +17,7 @@ const LAST_WORDS_MS = 2_000;
 /** Runs one command line, without the name of the program. */
 export async function main(argv: readonly string[]): Promise<ExitCode> {
   ignoreHangUp();
+  process.umask(0o077); // whatever a command writes holds data or keys
   if (argv[0] === 'serve') prepareV8();
   const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
   // Without a listener, output that cannot be written would end us with a stack trace. `write` tells those who need to know.

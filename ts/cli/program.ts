@@ -4,6 +4,7 @@ import { VERSION } from '../base/version.js';
 import { separateData } from './arguments.js';
 import { addBackup } from './commands/backup.js';
 import { addBench } from './commands/bench.js';
+import { addCert } from './commands/cert.js';
 import { addCluster } from './commands/cluster.js';
 import { addCompletion } from './commands/completion.js';
 import { addInspect } from './commands/inspect.js';
@@ -49,6 +50,7 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
   addStatus(program, io, run);
   addNode(program, io, run);
   addShard(program, io, run);
+  addCert(program, io, run);
   addBackup(program, io, run);
   addRestore(program, io, run);
   addRecover(program, io, run);

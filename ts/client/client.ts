@@ -4,6 +4,8 @@ import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { emitSafely } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
+import { loadTls } from '../tls/load.js';
+import { type ClientTlsOptions, checkClientTls } from '../tls/options.js';
 import { ClusterLink } from './cluster-link.js';
 import { parseEndpoints } from './endpoints.js';
 import { LINKED_DEFAULTS, LinkedKeyValue } from './linked-key-value.js';
@@ -15,6 +17,8 @@ export interface ClientOptions {
   cluster?: string;
   /** Of calls that name none, and of `connect` itself. Default 5,000. */
   timeoutMs?: number;
+  /** Connect with TLS: docs/encryption.md. `{}` trusts the authorities that Node trusts. */
+  tls?: ClientTlsOptions | undefined;
   /** For dialling one endpoint. Default 2,000. */
   connectTimeoutMs?: number;
   /** A replica that is silent for so long is asked for a sign of life, and left when it gives none. Default 1,000. */
@@ -68,7 +72,7 @@ export class Client extends LinkedKeyValue {
    * Connects to a cluster; resolves when one replica has said welcome.
    *
    * @param endpoints - 'host:port,host:port' or a list: some or all of the replicas
-   * @throws EraftError ERAFT_UNAVAILABLE (nobody answered in time), ERAFT_WRONG_CLUSTER, ERAFT_VERSION, ERAFT_CONFIG
+   * @throws EraftError ERAFT_UNAVAILABLE (nobody answered in time), ERAFT_WRONG_CLUSTER, ERAFT_VERSION, ERAFT_CONFIG, ERAFT_TLS
    */
   static async connect(
     endpoints: string | readonly string[],
@@ -88,6 +92,7 @@ export class Client extends LinkedKeyValue {
         clock: environment.clock ?? systemClock({ keepAlive: false }),
         random: environment.random ?? Math.random,
         dial: environment.dial ?? dialWebSocket,
+        tls: options.tls && (await loadTls(options.tls)),
       },
       doings,
     );
@@ -204,6 +209,7 @@ class Doings {
 const NAMES = {
   cluster: true,
   timeoutMs: true,
+  tls: true,
   connectTimeoutMs: true,
   silenceMs: true,
   queueCommandsMax: true,
@@ -218,6 +224,7 @@ function checkOptions(options: ClientOptions): void {
     if (options[name] !== undefined && typeof options[name] !== 'string')
       throw new TypeError(`${name} must be a string`);
   }
+  if (options.tls !== undefined) checkClientTls('Client.connect', options.tls);
   for (const name of ['queueCommandsMax', 'queueBytesMax'] as const) {
     if (options[name] !== undefined) demandInteger(options[name], name, 1);
   }

@@ -19,6 +19,7 @@
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../proto/control-frames.js';
+import type { Tls } from '../tls/tls.js';
 import { Backoff } from './backoff.js';
 import { isEndpoint } from './endpoints.js';
 import type { Link, LinkEvents } from './link.js';
@@ -36,6 +37,7 @@ export interface ClusterLinkOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly dial: Dial;
+  readonly tls?: Tls | undefined;
 }
 
 export interface ClusterLinkEvents {
@@ -73,6 +75,7 @@ export class ClusterLink implements Link {
   readonly #listener: ClusterLinkEvents;
   readonly #backoff: Backoff;
   #events: LinkEvents | undefined;
+  #stopWatching: (() => void) | undefined;
   #cluster: string;
   /** Those of the options, then those that a replica has named. */
   #endpoints: readonly string[];
@@ -116,6 +119,7 @@ export class ClusterLink implements Link {
 
   open(events: LinkEvents): void {
     this.#events = events;
+    this.#stopWatching = this.#options.tls?.watch();
     this.#dialNext();
   }
 
@@ -169,6 +173,7 @@ export class ClusterLink implements Link {
 
   close(): void {
     this.#events = undefined;
+    this.#stopWatching?.();
     this.#backoff.cancel();
     this.#stopSearch();
     this.#followTimer?.cancel();
@@ -249,9 +254,9 @@ export class ClusterLink implements Link {
   }
 
   #socketTo(address: string, events: SocketEvents, features?: Features): ReplicaSocket {
-    const { clock, name, connectTimeoutMs, silenceMs, dial } = this.#options;
+    const { clock, name, connectTimeoutMs, silenceMs, dial, tls } = this.#options;
     return new ReplicaSocket(
-      { address, cluster: this.#cluster, name, connectTimeoutMs, silenceMs, clock, dial, features },
+      { address, cluster: this.#cluster, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
       events,
     );
   }
@@ -348,5 +353,5 @@ export class ClusterLink implements Link {
 }
 
 function isForGood({ code }: EraftError): boolean {
-  return ['ERAFT_WRONG_CLUSTER', 'ERAFT_VERSION', 'ERAFT_CONFIG', 'ERAFT_UNAUTHENTICATED'].includes(code);
+  return ['ERAFT_WRONG_CLUSTER', 'ERAFT_VERSION', 'ERAFT_CONFIG', 'ERAFT_TLS', 'ERAFT_UNAUTHENTICATED'].includes(code);
 }

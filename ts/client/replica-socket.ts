@@ -5,6 +5,8 @@ import { LIMITS } from '../base/limits.js';
 import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../proto/control-frames.js';
 import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../proto/frame.js';
 import { malformed } from '../proto/table.js';
+import { tlsReason } from '../tls/reasons.js';
+import type { Tls } from '../tls/tls.js';
 import { SOCKET_PATH } from './endpoints.js';
 import { HandshakeRefusal } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
@@ -34,6 +36,7 @@ export interface SocketOptions {
   readonly silenceMs: number;
   readonly clock: Clock;
   readonly dial: Dial;
+  readonly tls?: Tls | undefined;
   /** What to ask for. Default: nothing. */
   readonly features?: Features | undefined;
 }
@@ -90,9 +93,9 @@ export class ReplicaSocket {
   }
 
   #dial(): MessageSocket {
-    const { address, cluster, name, dial, features = 0n } = this.#options;
+    const { address, cluster, name, dial, tls, features = 0n } = this.#options;
     return dial(
-      { address, path: SOCKET_PATH, messageBytesMax: LIMITS.clientFrameBytesMax },
+      { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.clientFrameBytesMax },
       {
         open: () => {
           const versions = { versionMin: PROTOCOL_VERSION_MIN, versionMax: PROTOCOL_VERSION_MAX };
@@ -170,6 +173,8 @@ export class ReplicaSocket {
 /** A replica that forbids the connection does so the next time, too: its answer is about the address or the client. */
 function unreachable(address: string, why: string, cause?: unknown): EraftError {
   const forbidden = cause instanceof HandshakeRefusal && cause.status === 403;
+  if (tlsReason(cause) !== undefined || (forbidden && why.startsWith('ERAFT_TLS: ')))
+    return new EraftError('ERAFT_TLS', `${address}: ${why.replace('ERAFT_TLS: ', '')}`);
   return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${why}`, { cause });
 }
 

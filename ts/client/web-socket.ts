@@ -4,7 +4,7 @@
 //       bytes that were given to send() may change at once, also while a slow connection still holds the copy.
 // In:   read into one buffer for as long as the connection lasts; a message is handed out as a view of it.
 // Start at message-reader.ts for what is checked of the other side.
-// Not:  extensions, subprotocols, redirects, proxies, TLS.
+// Not:  extensions, subprotocols, redirects, proxies.
 //
 // The mask is zeros, so a frame is sent as it is: masking protects proxies from scripts of browsers, which cannot choose
 // the bytes here, and costs a pass over them.
@@ -12,6 +12,8 @@ import { randomBytes } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
 import { networkReason } from '../base/network-reason.js';
 import { clearTimeout, nextTick, setTimeout } from '../base/timers.js';
+import { tlsReason } from '../tls/reasons.js';
+import type { Tls } from '../tls/tls.js';
 import { checkResponse, HEAD_END, RESPONSE_BYTES_MAX, refusalBytes, requestOf } from './handshake.js';
 import { MessageReader, type MessageSink, OPCODE, WebSocketViolation } from './message-reader.js';
 
@@ -32,6 +34,7 @@ export interface WebSocketOptions {
   readonly path: string;
   /** Of a message that is received. */
   readonly messageBytesMax: number;
+  readonly tls?: Tls | undefined;
 }
 
 /** What is sent in one go and fits in here is copied and leaves in one write. */
@@ -53,6 +56,7 @@ type State = 'dialling' | 'open' | 'closed';
 export class WebSocketClient implements MessageSink {
   readonly #events: WebSocketEvents;
   readonly #socket: Socket;
+  readonly #isEncrypted: boolean;
   readonly #reader: MessageReader;
   readonly #key = randomBytes(16).toString('base64');
   #state: State = 'dialling';
@@ -67,9 +71,10 @@ export class WebSocketClient implements MessageSink {
   constructor(options: WebSocketOptions, events: WebSocketEvents) {
     this.#events = events;
     this.#reader = new MessageReader(options.messageBytesMax, this);
-    const { address, path } = options;
+    const { address, path, tls } = options;
+    this.#isEncrypted = tls !== undefined;
     const colon = address.lastIndexOf(':');
-    const target: TcpSocketConnectOpts = {
+    const target: TcpSocketConnectOpts & { host: string } = {
       host: address.slice(0, colon).replace(/^\[|\]$/g, ''),
       port: Number(address.slice(colon + 1)),
       noDelay: true,
@@ -81,14 +86,24 @@ export class WebSocketClient implements MessageSink {
         },
       },
     };
-    this.#socket = connect(target);
+    this.#socket = tls?.connect(target) ?? connect(target);
     // Pending calls keep the process alive, not the socket that they wait on. A name with several addresses gets a new
     // handle for each one that is tried, and a new handle counts again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
-    this.#socket.on('connect', () => this.#socket.write(requestOf(address, path, this.#key), 'latin1'));
-    this.#socket.on('error', (error) => this.#gone(networkReason(error), error));
-    this.#socket.on('close', () => this.#gone('the connection was closed'));
+    const ready = tls === undefined ? 'connect' : 'secureConnect';
+    this.#socket.on(ready, () => this.#socket.write(requestOf(address, path, this.#key), 'latin1'));
+    this.#socket.on('error', (error) =>
+      this.#gone(tlsReason(error) ?? this.#hungUp(error) ?? networkReason(error), error),
+    );
+    this.#socket.on('close', () => this.#gone(this.#hungUp() ?? 'the connection was closed'));
+  }
+
+  /** A server that ends, or is full, does the same: so this is only a hint. */
+  #hungUp(error?: NodeJS.ErrnoException): string | undefined {
+    if (this.#state !== 'dialling' || (error !== undefined && error.code !== 'ECONNRESET')) return undefined;
+    const guess = this.#isEncrypted ? 'it does not speak TLS' : 'this port takes only TLS';
+    return `the connection was closed before an answer; perhaps ${guess}, or it is not for clients`;
   }
 
   /** Sends a copy of a message, together with others of this moment. */
@@ -197,11 +212,12 @@ export class WebSocketClient implements MessageSink {
   /**
    * Claim: bytes are not overwritten before the system has taken them.
    * Why:   a write that is done at once has nothing left in the queue of the socket when it returns; any other keeps its bytes.
+   *        TLS does no write at once, and a copy costs less than a new buffer each time.
    */
   #flush(): void {
     if (this.#outBytes === 0) return;
     const socket = this.#socket;
-    if (socket.writableLength > 0) {
+    if (socket.writableLength > 0 || this.#isEncrypted) {
       socket.write(this.#takeCopy());
       return;
     }

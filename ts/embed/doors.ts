@@ -6,7 +6,11 @@ import type { Logger } from '../base/logger.js';
 import type { ReplicaNode } from '../kv/replica.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
 import type { FrontChoice, Server } from '../server/server.js';
-import { isLoopback, isWildcard, parseHostPort } from '../transport/address.js';
+import { loadTls } from '../tls/load.js';
+import { checkTls, type TlsOptions } from '../tls/options.js';
+import type { Tls } from '../tls/tls.js';
+import { isWildcard, parseHostPort } from '../transport/address.js';
+import { checkExposure, type Protection } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
 
 export interface ServeOptions {
@@ -18,8 +22,10 @@ export interface ServeOptions {
   readonly redis?: string | undefined;
   /** Where these reach it, if that is not `redis`. */
   readonly redisAdvertise?: string | undefined;
-  /** Listen where other machines can connect. There is no authentication: whoever does can read and change all data. */
-  readonly allowInsecureListen?: boolean | undefined;
+  /** The certificate for clients: docs/encryption.md. Default: `tls` of the store. */
+  readonly tls?: TlsOptions | undefined;
+  /** Listen beyond loopback without TLS and access control. Default: `insecure` of the store. */
+  readonly insecure?: boolean | undefined;
   /** The web server. Default 'auto': uWebSockets.js where it is installed. */
   readonly server?: FrontChoice | undefined;
   /** Connections, requests in flight, unread answers: docs/configuration.md. */
@@ -41,6 +47,7 @@ export interface DoorSettings {
   readonly advertise: string | undefined;
   readonly logger: Logger;
   readonly shared: boolean;
+  readonly protection: Protection;
 }
 
 const RETRY_MS = 100;
@@ -54,6 +61,8 @@ export class Doors implements Serving {
   readonly #letExit: () => void;
   #opening: Promise<unknown> | undefined;
   #open: { readonly server: Server; readonly node: ReplicaNode } | undefined;
+  /** If they have their own. */
+  #tls: Tls | undefined;
   #retry: Timer | undefined;
   #closing: Promise<void> | undefined;
 
@@ -108,7 +117,10 @@ export class Doors implements Serving {
     const { Server } = await loadServer();
     const { redis: at, redisAdvertise } = this.#options;
     const redis = at === undefined ? undefined : { listen: parseHostPort(at), advertise: redisAdvertise };
-    const server = await Server.listen({ ...parseHostPort(listen), redis, server: front, limits, logger });
+    this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
+    const tls = this.#tls ?? node.tls;
+    const server = await Server.listen({ ...parseHostPort(listen), redis, server: front, limits, logger, tls });
+    if (tls !== undefined) node.certificates.add(tls);
     this.#open = { server, node };
     this.address = server.address;
     this.redisAddress = server.redisAddress;
@@ -120,6 +132,7 @@ export class Doors implements Serving {
     await this.#opening;
     this.#open?.node.service.advertise(this.#settings.advertise ?? '');
     await this.#open?.server.close();
+    if (this.#tls !== undefined) this.#open?.node.certificates.delete(this.#tls);
   }
 }
 
@@ -128,7 +141,8 @@ const NAMES = {
   advertise: true,
   redis: true,
   redisAdvertise: true,
-  allowInsecureListen: true,
+  tls: true,
+  insecure: true,
   server: true,
   limits: true,
 } satisfies Record<keyof ServeOptions, true>;
@@ -143,6 +157,7 @@ function check(options: ServeOptions, settings: DoorSettings): void {
   checkServerLimits({ ...SERVER_LIMITS, ...options.limits });
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server is 'auto', 'uws' or 'ws', not ${server}`);
+  if (options.tls !== undefined) checkTls('serve', options.tls, false);
   checkAddress(listen, options, settings);
   if (options.redis !== undefined) checkAddress(options.redis, options, settings);
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
@@ -151,14 +166,10 @@ function check(options: ServeOptions, settings: DoorSettings): void {
     refuse(`clients cannot connect to ${listen}, and replicas tell them where to go. Give their address as advertise`);
 }
 
-/** Loopback is safe without authentication, anything else is the user's decision. */
-function checkAddress(address: string, { allowInsecureListen }: ServeOptions, { shared }: DoorSettings): void {
-  const { host, port } = parseHostPort(address);
-  if (!isLoopback(host) && allowInsecureListen !== true) {
-    const why = 'eraft has no authentication yet: whoever reaches the port can read and change all data';
-    refuse(`${address} is reachable from other machines, and ${why}. Listen on 127.0.0.1, or set allowInsecureListen`);
-  }
-  if (shared && port === 0)
+function checkAddress(address: string, options: ServeOptions, { shared, protection }: DoorSettings): void {
+  const { tls = protection.tls, insecure = protection.insecure } = options;
+  checkExposure(address, 'clients', { ...protection, tls, insecure });
+  if (shared && parseHostPort(address).port === 0)
     refuse('a shared store cannot listen on port 0: each holder would get another port. Name one');
 }
 

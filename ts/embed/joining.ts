@@ -6,6 +6,7 @@ import { decodeError } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
+import type { Tls } from '../tls/tls.js';
 import { askAsGuest } from '../transport/guest.js';
 
 const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
@@ -15,18 +16,19 @@ const PATIENCE_MS = 30_000;
 const ATTEMPTS_MS = [1_000, 5_000, 24_000];
 
 /** Asks the cluster at `endpoints` to take a replica in: where clients reach it, or where its replicas reach each other. */
-export async function askToJoin(endpoints: string | readonly string[], newcomer: Newcomer): Promise<Joined> {
+export async function askToJoin(endpoints: string | readonly string[], asker: Newcomer, tls?: Tls): Promise<Joined> {
+  const newcomer = tls === undefined ? asker : { ...asker, id: tls.material.node };
   let failure: unknown;
   for (const timeoutMs of ATTEMPTS_MS) {
     try {
-      return joinedOf(await askAsClient(endpoints, newcomer, timeoutMs), newcomer);
+      return joinedOf(await askAsClient(endpoints, newcomer, timeoutMs, tls), newcomer);
     } catch (error) {
       if (!(error instanceof Unreached)) throw error;
       failure = error.cause;
     }
     for (const address of parseEndpoints(endpoints)) {
       try {
-        const reply = await askAtPeerPort(address, newcomer);
+        const reply = await askAtPeerPort(address, newcomer, tls);
         if (reply !== null) return joinedOf(reply, newcomer);
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
@@ -44,12 +46,15 @@ async function askAsClient(
   endpoints: string | readonly string[],
   newcomer: Newcomer,
   timeoutMs: number,
+  tls: Tls | undefined,
 ): Promise<MembersReply> {
-  const client = await Client.connect(endpoints, { timeoutMs, name: 'a replica that joins' }).catch(
-    (cause: unknown) => {
-      throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new Unreached('', { cause }) : cause;
-    },
-  );
+  const client = await Client.connect(endpoints, {
+    timeoutMs,
+    tls: tls?.material.texts,
+    name: 'a replica that joins',
+  }).catch((cause: unknown) => {
+    throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new Unreached('', { cause }) : cause;
+  });
   try {
     return await client.cluster.join(newcomer, { timeoutMs: PATIENCE_MS });
   } finally {
@@ -58,10 +63,13 @@ async function askAsClient(
 }
 
 /** null: no replica answers there. @throws EraftError (rejects) what it says */
-async function askAtPeerPort(address: string, newcomer: Newcomer): Promise<MembersReply | null> {
+async function askAtPeerPort(address: string, newcomer: Newcomer, tls: Tls | undefined): Promise<MembersReply | null> {
   const question = encodeMembersRequest({ what: 'join', ...newcomer });
   writeFrameHeader(question, 0, FRAME.members, DEFAULT_GROUP, 1, PATIENCE_MS);
-  const answer = await askAsGuest(address, question, PATIENCE_MS).catch(() => null);
+  const answer = await askAsGuest(address, question, PATIENCE_MS, tls).catch((error: unknown) => {
+    if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
+    return null;
+  });
   if (answer === null) return null;
   const { kind } = readFrameHeader(answer);
   if (kind === FRAME.error) throw decodeError(frameBody(answer));

@@ -6,6 +6,9 @@ import type { Logger } from '../base/logger.js';
 import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
 import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
 import { STORAGE_DEFAULTS } from '../storage/index.js';
+import { checkTls, type TlsOptions } from '../tls/options.js';
+import type { Tls } from '../tls/tls.js';
+import { checkExposure } from '../transport/exposure.js';
 import { askToJoin } from './joining.js';
 
 export interface NodeOptions {
@@ -24,6 +27,10 @@ export interface NodeOptions {
   readonly join?: string | readonly string[] | undefined;
   /** Where to listen for the other replicas, `host:port`; default `peers[id]`. With it, others can join a store alone. */
   readonly listen?: string | undefined;
+  /** Encrypts what replicas say to each other, and proves who they are; also the default of `serve`. docs/encryption.md */
+  readonly tls?: TlsOptions | undefined;
+  /** Listen beyond loopback although the port is not protected; also the default of `serve`. Default false. */
+  readonly insecure?: boolean | undefined;
   /** Where clients reach this replica, told to others. Default: where `serve` listens. */
   readonly advertise?: string | undefined;
   /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
@@ -48,6 +55,8 @@ const NAMES = {
   peers: true,
   join: true,
   listen: true,
+  tls: true,
+  insecure: true,
   advertise: true,
   labels: true,
   clusterName: true,
@@ -82,6 +91,9 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
       options.peers === undefined ? 'listen is needed: the others have to reach this replica' : 'peers is not needed';
     throw new EraftError('ERAFT_CONFIG', `${why} when it joins a cluster`);
   }
+  const listen = options.listen ?? options.peers?.[options.id ?? 0];
+  if (options.tls !== undefined) checkTls(who, options.tls, listen !== undefined);
+  if (listen) checkExposure(listen, 'nodes', options);
 }
 
 /** @throws EraftError ERAFT_CONFIG */
@@ -90,7 +102,8 @@ export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
   const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
   checkLogSizes(segmentBytes, maxLogBytes);
   const { timeoutMs: _, listen, advertise, join: endpoints, ...rest } = options;
-  const join = endpoints === undefined ? undefined : (newcomer: Newcomer) => askToJoin(endpoints, newcomer);
+  const join =
+    endpoints === undefined ? undefined : (newcomer: Newcomer, tls?: Tls) => askToJoin(endpoints, newcomer, tls);
   const logger = rest.logger && safeLogger(rest.logger);
   // An idle store alone must not keep the process running; a replica has peers to answer.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;

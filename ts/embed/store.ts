@@ -14,6 +14,7 @@ import { flagOf } from '../client/options.js';
 import { closedError } from '../client/view.js';
 import type { MetricsSnapshot } from '../kv/metrics.js';
 import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
+import { tlsOf } from '../kv/replica-options.js';
 import type { ReplicaRole } from '../kv/status.js';
 import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
 import { type Home, ownHome } from './home.js';
@@ -52,6 +53,7 @@ export class Store extends LinkedKeyValue {
   readonly #settings: DoorSettings;
   readonly #events = new EventEmitter<StoreEvents>();
   #doors: Doors | undefined;
+  #stopWatching: (() => void) | undefined;
   #isClosed = false;
 
   private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
@@ -81,16 +83,21 @@ export class Store extends LinkedKeyValue {
    *
    * @throws EraftError (rejects) ERAFT_DATA_LOCKED (open already, here or elsewhere), ERAFT_DATA_MISMATCH (of another
    *   cluster or replica), ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_VERSION (eraft is too old), ERAFT_IO,
-   *   ERAFT_CONFIG, ERAFT_PORT_IN_USE
+   *   ERAFT_CONFIG, ERAFT_PORT_IN_USE, ERAFT_TLS
    */
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
     const { shared = false, ...rest } = checked(options);
-    const replica = { ...replicaOptionsOf(rest), ...environment };
+    const given = replicaOptionsOf(rest);
+    const tls = given.tls && (await tlsOf(given.tls, given));
+    const replica = { ...given, tls, ...environment };
     const [{ timeoutMs, advertise }, { logger }] = [rest, replica];
     const opening: Promise<Home> = shared
       ? SharedFolder.open(replica, timeoutMs)
       : ReplicaNode.open(replica).then(ownHome);
-    return new Store(await keepingAlive(opening), timeoutMs, { advertise, shared, logger: logger ?? SILENT });
+    const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT };
+    const store = new Store(await keepingAlive(opening), timeoutMs, settings);
+    store.#stopWatching = tls?.watch(); // it may serve much later, or take the folder over
+    return store;
   }
 
   /**
@@ -217,6 +224,7 @@ export class Store extends LinkedKeyValue {
   override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
     await super.close(o);
     this.#isClosed = true;
+    this.#stopWatching?.();
     if (this.#doors !== undefined) await keepingAlive(this.#doors.leave());
     await keepingAlive(this.#home.close());
   }

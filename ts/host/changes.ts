@@ -198,7 +198,7 @@ function dropped(conf: GroupConf, replica: ReplicaId): GroupConf {
 function joined(conf: GroupConf, newcomer: Change & { what: 'join' }, view: MemberView): GroupConf {
   const { uid, address, again = false } = newcomer;
   const members = [...conf.members];
-  if (members.some(([, member]) => member.uid === uid)) return conf;
+  if (members.some(([id, member]) => member.uid === uid && id === (newcomer.id ?? id))) return conf;
   if (again) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this replica is no member of the cluster any more');
   const objection = whyNotIn(conf.level, newcomer);
   if (objection !== '') throw new EraftError('ERAFT_VERSION', objection);
@@ -212,8 +212,21 @@ function joined(conf: GroupConf, newcomer: Change & { what: 'join' }, view: Memb
   if (kept.length >= MEMBERS_MAX)
     throw new EraftError('ERAFT_BAD_REQUEST', `this cluster has ${kept.length} members already: remove one first`);
   const id = Math.max(conf.nextId, ...members.map(([member]) => member + 1));
+  if (newcomer.id !== undefined && newcomer.id !== id) throw notNext(conf, newcomer.id, id);
   const member: Member = { uid, role: ROLE.learner, address };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
+}
+
+/** Who is early may ask again: the nodes before it may be starting too. */
+function notNext({ members }: GroupConf, named: ReplicaId, next: ReplicaId): EraftError {
+  const why =
+    named > next
+      ? `node ${next} has to join first`
+      : members.has(named)
+        ? 'that is a member with another data folder'
+        : 'that node was removed';
+  const message = `the certificate is that of node ${named}, and ${why}. To join as the next node: eraft cert node ${next} HOST`;
+  return new EraftError(named > next ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS', message);
 }
 
 /** Was it removed already? @throws EraftError ERAFT_BAD_REQUEST: it never was a member */

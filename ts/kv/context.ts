@@ -4,6 +4,7 @@ import type { Logger } from '../base/logger.js';
 import type { Host } from '../host/host.js';
 import type { ReplicaLimits } from '../host/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
+import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import type { Counters } from './metrics.js';
 import type { Pending } from './pending.js';
@@ -15,6 +16,8 @@ export interface KvContext {
   readonly log: LogStore;
   readonly machine: StateMachine;
   readonly network: Network;
+  /** Of the network. */
+  readonly tls?: Tls | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;

@@ -14,6 +14,8 @@ export interface Newcomer extends BuildInfo {
   readonly uid: string;
   /** Where the others are to reach it, host:port. */
   readonly address: string;
+  /** The id that its certificate names. */
+  readonly id?: number;
   /** It was told its id before. */
   readonly again?: boolean;
   readonly kind?: ClusterKind;

@@ -17,10 +17,9 @@ interface Service {
 /** It may ask to belong to the cluster, and nothing else. @throws EraftError ERAFT_BAD_REQUEST */
 export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): void {
   const { kind, group, request } = readFrameHeader(frame);
-  const isWelcome = kind === FRAME.members && decodeMembersRequest(frameBody(frame)).what === 'join';
-  if (!isWelcome) throw malformed('a question that only clients may ask');
-  const caller = identify(service.access, 'peer');
-  const refusal = EraftError.is(caller) ? caller : caller.refusal(needsOfFrame, frame);
+  const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
+  if (asked?.what !== 'join') throw malformed('a question that only clients may ask');
+  const refusal = guest.node ? refusalOfNode(guest.node, asked.id) : refusalOfAnybody(service, frame);
   if (refusal !== undefined) {
     guest.answer(encodeError(refusal, group, request));
     return;
@@ -33,4 +32,18 @@ export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): v
       if (said[0] !== FRAME.leader) guest.answer(said); // that is for whoever stays
     },
   });
+}
+
+/** A certificate lets its holder join as the node that it names, and as no other. */
+function refusalOfNode(node: number, asked: number | undefined): EraftError | undefined {
+  if (asked === node) return undefined;
+  return new EraftError(
+    'ERAFT_TLS',
+    `the caller's certificate is that of node ${node}, and it asks to join as another`,
+  );
+}
+
+function refusalOfAnybody({ access }: Service, frame: Uint8Array): EraftError | undefined {
+  const caller = identify(access, 'peer');
+  return EraftError.is(caller) ? caller : caller.refusal(needsOfFrame, frame);
 }

@@ -57,6 +57,8 @@ export class MemberDesk {
       const why = `no other replica can reach replica ${host.membership.id}, since it was started without --peer-listen (listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `nobody can join: ${why}. Start it again with that first`);
     }
+    if (request.what === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
+      throw new EraftError('ERAFT_TLS', 'cannot join without the certificate of a node: make one with eraft cert node');
     pending.waitsFor = this.#whatFor();
     pending.fate = 'in-doubt';
     const isWanted = (): boolean => !pending.abandoned();

@@ -2,6 +2,7 @@ import type { ErrorCode } from '../base/errors.js';
 import type { SnapshotCounts } from '../host/snapshots.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageStats } from '../storage/index.js';
+import type { TlsStatus } from '../tls/status.js';
 
 export interface HistogramSnapshot {
   /** Upper bounds, ascending. */
@@ -124,6 +125,8 @@ export interface MetricsSnapshot extends SnapshotCounts {
   /** Commands in a record. */
   readonly batchCommands: HistogramSnapshot;
   readonly peers: readonly PeerMetrics[];
+  /** Absent without TLS. */
+  readonly tls?: TlsStatus;
   readonly storage: StorageStats | undefined;
 }
 

@@ -10,6 +10,10 @@ import { checkHostOptions, HOST_TIMES, type HostTimes, REPLICA_LIMITS, type Repl
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { openStorage, type Storage, type StorageOptions, type StorageTuning } from '../storage/index.js';
+import { whyNotNode } from '../tls/identity.js';
+import { loadTls } from '../tls/load.js';
+import type { TlsOptions } from '../tls/options.js';
+import type { Tls } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
@@ -40,13 +44,15 @@ export interface ReplicaOptions {
    * Asks a running cluster to take this replica in: called as long as the folder does not say that one has. Instead of `id` and `peers`;
    * `peerListen` is needed.
    */
-  readonly join?: ((newcomer: Newcomer) => Promise<Joined>) | undefined;
+  readonly join?: ((newcomer: Newcomer, tls?: Tls) => Promise<Joined>) | undefined;
   /** Tells clusters with the same ids apart; default 'eraft'. Must never change. */
   readonly clusterName?: string | undefined;
   /** Folders and replicas of another kind are refused. Default 'store'. */
   readonly kind?: ClusterKind | undefined;
   /** Where to listen for peers; default `peers[id]`. */
   readonly peerListen?: string | undefined;
+  /** What it shows to peers, and whom it believes. */
+  readonly tls?: TlsOptions | Tls | undefined;
   /** Where clients reach this replica; told to them, and to the peers. */
   readonly clientAddress?: string | undefined;
   /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
@@ -76,6 +82,7 @@ export interface Settings {
   readonly peers: ReadonlyMap<ReplicaId, string>;
   /** Where the others reach it; '': nobody does. */
   readonly listen: string;
+  readonly tls: Tls | undefined;
   readonly limits: ReplicaLimits;
   readonly times: HostTimes;
   readonly clientAddress: string;
@@ -88,7 +95,7 @@ export interface Settings {
 
 /** @param onProgress - the storage has done something */
 export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () => void): Folder {
-  const { id, founders, peers, listen: address, random, build } = settings;
+  const { id, founders, peers, listen: address, random, build, tls } = settings;
   const open = o.environment?.openStorage ?? openStorage;
   const { join, mustExist, kind } = o;
   const options = {
@@ -102,7 +109,7 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
     id,
     founders,
     mustExist,
-    join: join && kind ? (newcomer) => join({ ...newcomer, kind }) : join,
+    join: join && ((newcomer) => join(kind ? { ...newcomer, kind } : newcomer, tls)),
     address,
     peers: Math.max(0, peers.size - 1),
     random,
@@ -111,8 +118,17 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
   };
 }
 
+/** @throws EraftError (rejects) ERAFT_TLS */
+export async function tlsOf(
+  tls: TlsOptions | Tls,
+  { peers = {}, peerListen, logger = SILENT }: ReplicaOptions,
+): Promise<Tls> {
+  const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
+  return 'material' in tls ? tls : await loadTls(tls, { hasPeers, logger });
+}
+
 /** @throws EraftError ERAFT_CONFIG */
-export function checked(o: ReplicaOptions): Settings {
+export function checked(o: ReplicaOptions, tls?: Tls): Settings {
   const peers = new Map(Object.entries(o.peers ?? {}).map(([id, address]) => [Number(id), address]));
   const alone = peers.size === 0;
   const id = o.join === undefined ? (o.id ?? (alone ? 1 : 0)) : 0;
@@ -130,17 +146,19 @@ export function checked(o: ReplicaOptions): Settings {
     const why = `other replicas are told to call this one at ${listen}, and would call themselves`;
     throw new EraftError('ERAFT_CONFIG', `${why}. Listen for them at an address, or at a name of this machine`);
   }
-  const tcp = { listen, peers, clock, random, logger: o.logger ?? SILENT, keepAlive };
+  const tcp = { listen, peers, clock, random, logger: o.logger ?? SILENT, keepAlive, tls };
   const network = (own: ReplicaId): Network => {
     if (o.environment?.network !== undefined) return o.environment.network(own);
     if (listen === '') return new NoNetwork();
+    const fault = tls === undefined ? '' : whyNotNode(tls.material.node, own);
+    if (fault !== '') throw new EraftError('ERAFT_TLS', `the certificate ${fault}. Give this node its own`);
     return new TcpNetwork({ ...tcp, id: own, queueBytesMax: limits.peerQueueBytesMax });
   };
   const founders = foundersOf(o.clusterName ?? 'eraft', alone ? [id] : [...peers.keys()], o.kind);
   const build = o.environment?.build ?? BUILD;
   const { clientAddress = '', labels = {} } = o;
   checkLabels(labels);
-  return { id, founders, peers, listen, limits, times, clientAddress, labels, clock, random, network, build };
+  return { id, founders, peers, listen, tls, limits, times, clientAddress, labels, clock, random, network, build };
 }
 
 function checkIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

@@ -9,13 +9,15 @@ import { StorageSnapshots } from '../host/storage-snapshots.js';
 import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
+import { worstOf } from '../tls/status.js';
+import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import { OPEN_TO_ALL } from './access.js';
 import { openFolder } from './data-folder.js';
 import { leave } from './departure.js';
 import { Counters, type MetricsSnapshot } from './metrics.js';
 import type { Pending } from './pending.js';
-import { checked, folderOf, type ReplicaOptions } from './replica-options.js';
+import { checked, folderOf, type ReplicaOptions, tlsOf } from './replica-options.js';
 import { KvService, type LeaderHint } from './service.js';
 import { shardsHere } from './shard-list.js';
 import type { ReplicaRole } from './status.js';
@@ -37,6 +39,9 @@ export class ReplicaNode {
   readonly id: ReplicaId;
   readonly service: KvService;
   readonly events: EventEmitter<ReplicaEvents>;
+  readonly tls: Tls | undefined;
+  /** What status and metrics tell of: `tls`, and that of doors which have their own. */
+  readonly certificates: Set<Tls>;
   readonly #host: Host<Pending>;
   readonly #storage: Storage;
   readonly #network: Network;
@@ -50,6 +55,8 @@ export class ReplicaNode {
     this.id = parts.id;
     this.service = parts.service;
     this.events = events;
+    this.tls = parts.tls;
+    this.certificates = parts.certificates;
     this.#host = parts.host;
     this.#storage = parts.storage;
     this.#network = parts.network;
@@ -70,8 +77,8 @@ export class ReplicaNode {
    * ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
   static async open(options: ReplicaOptions): Promise<ReplicaNode> {
-    const settings = checked(options);
-    const { clock, random } = settings;
+    const settings = checked(options, options.tls && (await tlsOf(options.tls, options)));
+    const { clock, random, tls } = settings;
     let wake = (): void => undefined;
     const logger = options.logger ?? SILENT;
     if (options.join !== undefined) logger.info('opening a data folder that is to belong to a running cluster');
@@ -104,6 +111,7 @@ export class ReplicaNode {
       wake = () => host.wake();
       const events = new EventEmitter<ReplicaEvents>();
       const counters = new Counters();
+      const certificates = new Set(tls && [tls]);
       const service = new KvService({
         host,
         log: storage.log,
@@ -114,6 +122,8 @@ export class ReplicaNode {
         logger,
         limits,
         counters,
+        tls,
+        certificates,
         replica: id,
         access: options.access ?? OPEN_TO_ALL,
         founders: storage.identity.founders,
@@ -125,7 +135,7 @@ export class ReplicaNode {
         onState: (role, term) => emitSafely(events, 'state', role, term),
         onFailed: (error) => emitSafely(events, 'failed', error),
       });
-      const node = new ReplicaNode({ id, service, host, storage, network, clock, counters }, events);
+      const node = new ReplicaNode({ id, service, host, storage, network, clock, counters, tls, certificates }, events);
       await host.start(service);
       return node;
     } catch (error) {
@@ -202,6 +212,7 @@ export class ReplicaNode {
       diskFull: diskFull ? 1 : 0,
       logDamaged: this.#host.logDamaged ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
+      ...worstOf(this.certificates),
       ...counts,
       committedRecords: records.committed,
       appliedRecords: records.applied,
@@ -266,4 +277,6 @@ interface Parts {
   readonly network: Network;
   readonly clock: Clock;
   readonly counters: Counters;
+  readonly tls: Tls | undefined;
+  readonly certificates: Set<Tls>;
 }

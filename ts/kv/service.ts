@@ -19,6 +19,7 @@ import type { Host, HostService } from '../host/host.js';
 import { FEATURE, type Hello } from '../proto/control-frames.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
+import type { Tls } from '../tls/tls.js';
 import type { Guest } from '../transport/network.js';
 import type { AccessPolicy } from './access.js';
 import { BackupBytes } from './backup-bytes.js';
@@ -51,6 +52,8 @@ export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'no
   readonly access: AccessPolicy;
   /** Of the data folder. */
   readonly founders: string;
+  /** Of all ports. */
+  readonly certificates: ReadonlySet<Tls>;
   /** Of its log. */
   readonly segmentBytes: number;
   /** Pinned views that the storage holds at once. */

@@ -4,6 +4,7 @@ import { FRAME, frameBody, frameOf } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { PEEK } from '../storage/index.js';
+import { worstOf } from '../tls/status.js';
 import type { Trouble } from '../transport/trouble.js';
 import type { Requester } from './requester.js';
 import type { KvServiceOptions } from './service.js';
@@ -80,6 +81,7 @@ export class StatusBoard {
       version,
       featureLevelMax: highestOf(host.membership.build.levels).number,
       ...problem,
+      ...worstOf(this.#o.certificates),
       ...this.more(),
       peers: this.#peers(),
     };

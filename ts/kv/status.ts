@@ -1,5 +1,6 @@
 import type { PeerStatus, ReplicaRole, ShardStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
+import type { TlsStatus } from '../tls/status.js';
 
 export type { PeerStatus, ReplicaRole };
 
@@ -35,6 +36,8 @@ export interface ReplicaStatus {
   readonly version: string;
   /** The highest feature level that it understands. */
   readonly featureLevelMax: number;
+  /** Absent without TLS. */
+  readonly tls?: TlsStatus;
   readonly problem?: string;
   readonly peers: readonly PeerStatus[];
   /** The client's types allow newer replicas to say more. */

@@ -17,6 +17,8 @@ export type Change =
       readonly what: 'join';
       readonly uid: string;
       readonly address: string;
+      /** The id that its certificate names: it gets this one or none. */
+      readonly id?: number;
       /** It was told its id before: if it is not known any more, it does not get another one. */
       readonly again?: boolean;
       /** Of the cluster that it expects. Default 'store'. */
@@ -88,6 +90,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
     case 'join':
       return {
         what: 'join',
+        ...(asked.id === undefined ? {} : { id: whole('id', UINT32_MAX) }),
         again: asked.again === true,
         ...(asked.kind === 'engine' ? { kind: 'engine' } : {}),
         uid: text(asked.uid, /^[0-9a-f]{16}$/),

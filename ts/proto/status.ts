@@ -1,5 +1,6 @@
 // What a cluster says of itself: the JSON of a StatusReply. docs/protocol.md describes each field.
 import type { JsonBytes } from '../base/bytes.js';
+import type { TlsStatus } from '../tls/status.js';
 import { malformed } from './table.js';
 
 /**
@@ -65,6 +66,8 @@ export interface ReplicaStatus {
   readonly featureLevelMax?: number;
   /** Where Redis clients reach it, if they can. */
   readonly redisAddress?: string;
+  /** Absent without TLS. */
+  readonly tls?: TlsStatus;
   /** Why it does not take part, or what else its operator should know. */
   readonly problem?: string;
   readonly peers?: readonly PeerStatus[];

@@ -10,6 +10,8 @@ import { systemClock } from '../base/clock.js';
 import { MiB } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
 import { LocalLink } from '../client/local-link.js';
+import type { Gate } from '../tls/gate.js';
+import type { Tls } from '../tls/tls.js';
 import { type HostPort, hostPortOf, isWildcard } from '../transport/address.js';
 import { Broker } from './broker.js';
 import { Connection } from './connection.js';
@@ -25,6 +27,8 @@ export type { RedisCounts, RedisService };
 const SCRIPTS_BYTES_MAX = 16 * MiB;
 const CURSORS_BYTES_MAX = 8 * MiB;
 const KEEP_ALIVE_MS = 60_000;
+/** With TLS, so many beyond the limit get far enough to hear of it. */
+const SURPLUS_MAX = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
@@ -36,6 +40,7 @@ export interface RedisDoorOptions extends RedisAddresses {
   readonly connectionsMax: number;
   /** Requests, replies and subscriptions of all connections. Beyond it, the one that holds most is closed. */
   readonly heldBytesMax: number;
+  readonly tls?: Tls | undefined;
   readonly drainMs: number;
   readonly logger: Logger;
 }
@@ -60,18 +65,23 @@ export class RedisDoor {
     keepAliveInitialDelay: KEEP_ALIVE_MS,
   });
   #port = 0;
+  #gate: Gate | undefined;
   #shared: Shared | undefined;
   #stopListening: (() => void) | undefined;
 
   constructor(options: RedisDoorOptions) {
     this.#options = options;
-    this.#server.on('connection', (socket) => this.#accept(socket));
+    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + SURPLUS_MAX;
   }
 
   /** Until `serve`, clients hear LOADING. @throws the error of the operating system */
   async listen(): Promise<void> {
     await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
+    const pass = (socket: Socket): void => this.#accept(socket);
+    const gate = this.#options.tls?.gate({ callers: 'clients', pass, refusal: (why) => `-ERR ERAFT_TLS: ${why}\r\n` });
+    this.#gate = gate;
+    this.#server.on('connection', gate === undefined ? pass : (socket) => gate.take(socket));
     this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
   }
 
@@ -112,6 +122,7 @@ export class RedisDoor {
   /** Answers what is under way, for `drainMs` at most. */
   async close(): Promise<void> {
     this.#stopListening?.();
+    this.#gate?.close();
     this.#shared?.service.addToStatus(() => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();

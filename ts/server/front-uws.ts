@@ -6,8 +6,12 @@
 // - send answers 2 when it has dropped the message: the connection is closed with it;
 // - a socket cannot be paused: frames that arrive meanwhile are kept, bounded, and over the bound the connection closes;
 // - two listeners share a port silently unless told otherwise: LISTEN_EXCLUSIVELY;
+// - an app keeps its certificate for life: a new app takes over the port, and the old one keeps its connections;
 // - of two different Content-Length headers the last one counts: such a request is refused here.
 import { type AddressInfo, createServer } from 'node:net';
+import { EraftError } from '../base/errors.js';
+import { isPath } from '../tls/options.js';
+import type { Tls } from '../tls/tls.js';
 import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
 import { cannotListen } from './front-errors.js';
 import { FrameInbox, INBOX_FULL } from './front-inbox.js';
@@ -40,7 +44,11 @@ export async function openUwsFront(options: FrontOptions, handlers: FrontHandler
 class UwsFront implements Front {
   readonly kind = 'uws';
   readonly #uws: Uws;
-  readonly #app: UwsApp;
+  /** The one that listens. */
+  #app: UwsApp;
+  /** All that are open, and how many connections each has. */
+  readonly #apps = new Map<UwsApp, { sockets: number }>();
+  #stopWatching: (() => void) | undefined;
   readonly #options: FrontOptions;
   readonly #handlers: FrontHandlers;
   #token: unknown;
@@ -52,9 +60,16 @@ class UwsFront implements Front {
     this.#uws = uws;
     this.#options = options;
     this.#handlers = handlers;
-    this.#app = uws.App();
-    this.#app.filter((response, change) => this.#onSocket(response, change));
-    this.#app.ws<UserData>(options.socketPath, {
+    this.#app = this.#newApp();
+  }
+
+  #newApp(): UwsApp {
+    const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
+    const app = options.tls === undefined ? uws.App() : uws.SSLApp(filesOf(options.tls));
+    const own = { sockets: 0 };
+    this.#apps.set(app, own);
+    app.filter((response, change) => this.#onSocket(own, response, change));
+    app.ws<UserData>(options.socketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: options.bufferedBytesMax,
       closeOnBackpressureLimit: true,
@@ -72,11 +87,12 @@ class UwsFront implements Front {
         setImmediate(() => connection.drained());
       },
       close: (socket, code) => {
+        own.sockets -= 1;
         this.#sockets -= 1;
         socket.getUserData().connection.closed(code);
       },
     });
-    this.#app.any('/*', (response, request) => {
+    return app.any('/*', (response, request) => {
       const answer = new UwsAnswer(response, request.getCaseSensitiveMethod() === 'HEAD', options.httpIdleMs);
       const head = new UwsHead(request, response, answer, options);
       if (head.ambiguous) answer.send(400, { Connection: 'close' }, 'the request has two different lengths\n');
@@ -99,6 +115,18 @@ class UwsFront implements Front {
       this.#app.close();
       throw cannotListen(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
     }
+    this.#stopWatching = this.#options.tls?.watch(() => this.#renew());
+  }
+
+  /** @throws when it has to be tried again */
+  #renew(): void {
+    const next = this.#newApp();
+    if (this.#token) this.#uws.us_listen_socket_close(this.#token);
+    this.#app = next;
+    this.#listenAt(this.#port);
+    for (const [app, { sockets }] of this.#apps)
+      if (app !== next && sockets === 0 && this.#apps.delete(app)) app.close();
+    if (!this.#token) throw new Error(`cannot listen on port ${this.#port} again`);
   }
 
   #listenAt(port: number): void {
@@ -109,6 +137,7 @@ class UwsFront implements Front {
   }
 
   stopListening(): void {
+    this.#stopWatching?.();
     if (!this.#token) return;
     this.#uws.us_listen_socket_close(this.#token);
     this.#token = undefined;
@@ -118,12 +147,13 @@ class UwsFront implements Front {
     if (!this.#closed) {
       this.#closed = true;
       this.stopListening();
-      this.#app.close();
+      for (const app of this.#apps.keys()) app.close();
     }
     return Promise.resolve();
   }
 
-  #onSocket(response: UwsResponse, change: number): void {
+  #onSocket(own: { sockets: number }, response: UwsResponse, change: number): void {
+    own.sockets += change;
     this.#sockets += change;
     if (change > 0 && this.#sockets > this.#options.socketsMax) response.close();
   }
@@ -146,6 +176,19 @@ class UwsFront implements Front {
       context,
     );
   }
+}
+
+/** @throws EraftError ERAFT_CONFIG */
+function filesOf({ options }: Tls): Parameters<Uws['SSLApp']>[0] {
+  const { cert, key, optional, requireClientCert } = options;
+  if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
+    return { cert_file_name: cert, key_file_name: key };
+  const what = optional
+    ? 'take plain connections beside TLS'
+    : requireClientCert
+      ? 'check certificates of clients'
+      : 'use a certificate that is not in files';
+  throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${what}. Use the built-in server: --server ws`);
 }
 
 /**

@@ -9,10 +9,12 @@ export class NodeRequest implements FrontRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
+  readonly certificate: string | undefined;
   readonly #request: IncomingMessage;
   readonly #options: FrontOptions;
 
-  constructor(request: IncomingMessage, options: FrontOptions) {
+  constructor(request: IncomingMessage, options: FrontOptions, certificate?: string) {
+    this.certificate = certificate;
     this.#request = request;
     this.#options = options;
     this.method = request.method ?? '';

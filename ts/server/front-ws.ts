@@ -3,6 +3,8 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
+import type { Gate } from '../tls/gate.js';
+import { clientAt } from '../tls/identity.js';
 import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
 import { cannotListen } from './front-errors.js';
 import { FrameInbox, INBOX_FULL } from './front-inbox.js';
@@ -33,6 +35,11 @@ class NodeFront implements Front {
   readonly #connections = new Set<NodeConnection>();
   readonly #answers = new WeakMap<Socket, Set<NodeResponse>>();
   readonly #heartbeat: NodeJS.Timeout;
+  /** Of clients with certificates: reading one costs more than a request. */
+  readonly #names = new WeakMap<Socket, string | undefined>();
+  /** What node:http does with a new connection. */
+  readonly #speakHttp: (socket: Duplex) => void;
+  #gate: Gate | undefined;
   #closed: Promise<void> | undefined;
 
   constructor(options: FrontOptions, handlers: FrontHandlers) {
@@ -47,6 +54,10 @@ class NodeFront implements Front {
       noDelay: true,
     });
     this.#http.maxConnections = options.socketsMax;
+    const listeners = this.#http.listeners('connection');
+    this.#speakHttp = (socket) => {
+      for (const listener of listeners) listener.call(this.#http, socket);
+    };
     this.#sockets = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -54,7 +65,8 @@ class NodeFront implements Front {
       maxPayload: options.frameBytesMax,
     });
     this.#http.on('request', (request, response) => {
-      handlers.request(new NodeRequest(request, options), this.#answer(request.socket, response));
+      const certificate = this.#gate && this.#names.get(request.socket);
+      handlers.request(new NodeRequest(request, options, certificate), this.#answer(request.socket, response));
     });
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#heartbeat = setInterval(() => this.#checkPeers(), (options.idleSeconds * 1_000) / 2);
@@ -75,12 +87,28 @@ class NodeFront implements Front {
       this.#http.once('error', failed);
       this.#http.listen({ host, port, exclusive: true }, () => {
         this.#http.off('error', failed);
+        this.#guard();
         resolve();
       });
     });
   }
 
+  /** With TLS, connections go through the gate first. node:http still listens: only then does it look for late requests. */
+  #guard(): void {
+    const gate = this.#options.tls?.gate({
+      callers: 'clients',
+      pass: (socket) => {
+        this.#names.set(socket, clientAt(socket));
+        this.#speakHttp(socket);
+      },
+      refusal: (why) => refusalOf({ status: 403, body: `ERAFT_TLS: ${why}\n` }),
+    });
+    if (gate !== undefined) this.#http.removeAllListeners('connection').on('connection', (socket) => gate.take(socket));
+    this.#gate = gate;
+  }
+
   stopListening(): void {
+    this.#gate?.close();
     this.#http.close();
     this.#http.closeIdleConnections();
   }
@@ -90,6 +118,7 @@ class NodeFront implements Front {
       clearInterval(this.#heartbeat);
       for (const connection of this.#connections) connection.terminate();
       this.#sockets.close();
+      this.#gate?.close();
       if (this.#http.listening) this.#http.close(() => resolve());
       else resolve();
       this.#http.closeAllConnections();
@@ -125,10 +154,7 @@ class NodeFront implements Front {
         ? this.#handlers.refusal(new NodeRequest(request, this.#options))
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
     if (refusal !== undefined) {
-      const length = Buffer.byteLength(refusal.body);
-      socket.end(
-        `HTTP/1.1 ${refusal.status} Refused\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${length}\r\n\r\n${refusal.body}`,
-      );
+      socket.end(refusalOf(refusal));
       return;
     }
     this.#sockets.handleUpgrade(request, socket, head, (ws) => {
@@ -150,7 +176,7 @@ class NodeFront implements Front {
       if (!OFFER_HEADERS.has(name.toLowerCase())) again += `${name}: ${request.rawHeaders[i + 1]}\r\n`;
     }
     socket.unshift(Buffer.concat([Buffer.from(`${again}\r\n`, 'latin1'), head]));
-    this.#http.emit('connection', socket);
+    this.#speakHttp(socket);
   }
 
   #checkPeers(): void {
@@ -158,9 +184,15 @@ class NodeFront implements Front {
   }
 }
 
+function refusalOf({ status, body }: { readonly status: number; readonly body: string }): string {
+  const length = Buffer.byteLength(body);
+  return `HTTP/1.1 ${status} Refused\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${length}\r\n\r\n${body}`;
+}
+
 class NodeConnection implements FrontConnection {
   readonly remote: string;
   readonly authorization: string;
+  readonly certificate: string | undefined;
   readonly #ws: WebSocket;
   readonly #socket: Duplex;
   readonly #bufferedBytesMax: number;
@@ -178,6 +210,7 @@ class NodeConnection implements FrontConnection {
     );
     this.remote = request.socket.remoteAddress ?? '';
     this.authorization = request.headers.authorization ?? '';
+    this.certificate = clientAt(request.socket);
     this.#onWritten = () => {
       if (this.#open) this.#events?.drained();
     };

@@ -3,6 +3,7 @@
 // Two implementations keep the same promises (test/server/front.test.ts runs on both): uWebSockets.js (front-uws.ts) and
 // node:http with ws (front-ws.ts). Neither knows anything of eraft's protocol: server.ts plugs that in as FrontHandlers.
 
+import type { Tls } from '../tls/tls.js';
 import type { Held } from './held.js';
 
 export type FrontKind = 'uws' | 'ws';
@@ -11,6 +12,7 @@ export interface FrontOptions {
   readonly host: string;
   /** 0: chosen by the system; see `Front.port`. */
   readonly port: number;
+  readonly tls?: Tls | undefined;
   /** The path that accepts WebSocket connections. */
   readonly socketPath: string;
   /** A larger WebSocket message closes its connection: 1009 with `ws`, 1006 (no reason reaches the peer) with uws. */
@@ -42,6 +44,8 @@ export interface FrontRequest {
   readonly path: string;
   /** Without its question mark; empty when there is none. */
   readonly query: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate?: string | undefined;
   /** A header by its lower-case name; empty when absent. Valid as long as the request. */
   header(name: string): string;
   /**
@@ -87,6 +91,8 @@ export interface FrontConnection {
   readonly remote: string;
   /** That header of the request that opened it. */
   readonly authorization?: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate?: string | undefined;
   /** What was sent and not yet taken by the operating system. Bytes. */
   readonly bufferedBytes: number;
   /** `send` has copied the bytes when it returns: they may be lent. */

@@ -17,7 +17,9 @@ export async function openFront(
   logger: Logger,
 ): Promise<Front> {
   // A worker that is terminated while uWebSockets.js listens in it aborts the whole process.
-  if (choice === 'ws' || (choice === 'auto' && !isMainThread)) return openNodeFront(options, handlers);
+  // And it cannot see certificates of clients: installing it must not lock them out.
+  if (choice === 'ws' || (choice === 'auto' && (!isMainThread || options.tls !== undefined)))
+    return openNodeFront(options, handlers);
   try {
     return await openUwsFront(options, handlers);
   } catch (error) {

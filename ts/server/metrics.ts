@@ -70,6 +70,7 @@ export class Metrics {
     this.#registerWork();
     this.#registerStorage();
     this.#registerServer();
+    if (this.#now.tls !== undefined) this.#registerTls();
     if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
 
@@ -77,6 +78,16 @@ export class Metrics {
   async read(): Promise<{ type: string; text: string }> {
     this.#now = this.#sources.replica.metrics();
     return { type: this.#registry.contentType, text: await this.#registry.metrics() };
+  }
+
+  #registerTls(): void {
+    this.#gauge(
+      'eraft_tls_certificate_expiry_timestamp_seconds',
+      'When the certificate of this node expires, or an authority above it',
+      ({ tls }) => Date.parse(tls?.expiresAt ?? '') / 1_000,
+    );
+    this.#gauge('eraft_tls_reload_failed', '1 while the TLS files cannot be used', ({ tls }) => (tls?.problem ? 1 : 0));
+    this.#gauge('eraft_tls_plain_connections', 'Callers without TLS', ({ tls }) => tls?.plainConnections ?? 0);
   }
 
   #registerRaft(): void {

@@ -11,6 +11,7 @@ import type { KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { LocalLink } from '../client/local-link.js';
 import type { RedisAddresses, RedisDoor } from '../redis/door.js';
+import type { Tls } from '../tls/tls.js';
 import { ConnectionHub } from './connection-hub.js';
 import { socketsPossible } from './descriptors.js';
 import type { Front, FrontHandlers, FrontKind, FrontOptions } from './front.js';
@@ -44,6 +45,8 @@ export interface ServerOptions {
   readonly server?: FrontChoice;
   /** A further port, for clients of Redis. */
   readonly redis?: RedisAddresses | undefined;
+  /** Of both ports. */
+  readonly tls?: Tls | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -81,14 +84,14 @@ export class Server implements AsyncDisposable {
     const socketsMax = socketsPossible(limits.socketsMax, options.redis === undefined ? 1 : 2);
     const front = await openFront(
       server,
-      frontOptions(host, port, { ...limits, socketsMax }, hub.held),
+      { ...frontOptions(host, port, { ...limits, socketsMax }, hub.held), tls: options.tls },
       handlersOf(hub, http),
       logger,
     );
     logger.debug('listening for clients', { host, port: front.port, server: front.kind });
     const opened = new Server(host, front, hub, http, logger);
     try {
-      opened.#redis = options.redis && (await openRedis(options.redis, limits, logger));
+      opened.#redis = options.redis && (await openRedis(options.redis, limits, logger, options.tls));
       return opened;
     } catch (error) {
       await opened.close();
@@ -175,11 +178,17 @@ export class Server implements AsyncDisposable {
   }
 }
 
-async function openRedis(addresses: RedisAddresses, limits: ServerLimits, logger: Logger): Promise<RedisDoor> {
+async function openRedis(
+  addresses: RedisAddresses,
+  limits: ServerLimits,
+  logger: Logger,
+  tls?: Tls,
+): Promise<RedisDoor> {
   const { RedisDoor } = await import('../redis/door.js');
   const connectionsMax = socketsPossible(limits.redisConnectionsMax, 2);
   const door = new RedisDoor({
     ...addresses,
+    tls,
     connectionsMax,
     heldBytesMax: limits.redisBytesTotalMax,
     drainMs: limits.drainMs,

@@ -67,6 +67,8 @@ export interface UwsApp {
 
 export interface Uws {
   App(): UwsApp;
+  /** @throws when it cannot use the files */
+  SSLApp(options: { cert_file_name: string; key_file_name: string }): UwsApp;
   us_listen_socket_close(token: unknown): void;
   us_socket_local_port(token: unknown): number;
   readonly DISABLED: number;

@@ -12,7 +12,12 @@ const TROUBLE_FORGOTTEN_MS = 10_000; // nothing of the kind has happened again
 const GARBAGE_LOG_MS = 10_000;
 
 /** What is heard where somebody else lives, or nobody. */
-const OF_ANOTHER: ReadonlySet<ErrorCode> = new Set(['ERAFT_UNAVAILABLE', 'ERAFT_CONFIG', 'ERAFT_WRONG_CLUSTER']);
+const OF_ANOTHER: ReadonlySet<ErrorCode> = new Set([
+  'ERAFT_UNAVAILABLE',
+  'ERAFT_CONFIG',
+  'ERAFT_WRONG_CLUSTER',
+  'ERAFT_TLS',
+]);
 
 export interface ComplaintsOptions {
   /** Of this replica. */

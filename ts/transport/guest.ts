@@ -1,6 +1,9 @@
 import { connect } from 'node:net';
+import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { encodeGuestFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { tlsReason } from '../tls/reasons.js';
+import type { Tls } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import { TcpLink } from './tcp-link.js';
@@ -10,24 +13,30 @@ import { TcpLink } from './tcp-link.js';
  *
  * @param question - a whole client frame
  * @returns the client frame that answers it
- * @throws Error (rejects) when nobody answers there who speaks this protocol
+ * @throws Error (rejects) when nobody answers there who speaks this protocol; EraftError ERAFT_TLS
  */
-export function askAsGuest(address: string, question: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+export function askAsGuest(address: string, question: Uint8Array, timeoutMs: number, tls?: Tls): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const socket = connect(parseHostPort(address));
+    const place = parseHostPort(address);
+    const socket = tls?.connect(place, 0) ?? connect(place);
     const unexpected = (): never => {
       throw new Error('that is no answer');
     };
     const link = new TcpLink(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
       hello: unexpected,
-      refusal: unexpected,
+      refusal: (_, { code, why }) => reject(new EraftError(code, `${address}: ${why}`)),
       frame: unexpected,
       guest: (_, kind, frame) => (kind === PEER_FRAME.answer ? resolve(frame.slice()) : unexpected()),
       garbage: (_, error) => reject(error),
-      closed: (_, why) => reject(new Error(why || 'the connection was closed')),
+      closed: ({ error }, why) => {
+        const fault = tlsReason(error);
+        reject(
+          fault ? new EraftError('ERAFT_TLS', `${address}: ${fault}`) : new Error(why || 'the connection was closed'),
+        );
+      },
     });
     socket.on('data', (chunk) => link.push(chunk));
-    socket.once('connect', () => {
+    socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
       link.send(encodeGuestFrame(PEER_FRAME.question, question), []);
       link.flush();
     });

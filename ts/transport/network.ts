@@ -3,7 +3,7 @@
 // In:   send(frame) to a replica by its id, flush() once per turn.
 // Out:  frames, admitted hellos, connections that come and go; through NetworkHost, which ts/host implements.
 // Not:  what a frame means, who is a member (the host judges a hello), retries of what was lost (Raft retries).
-// May import: ts/base, ts/proto, types of ts/raft.
+// May import: ts/base, ts/tls, ts/proto, types of ts/raft.
 // Start at this interface, then tcp-network.ts; memory-network.ts is the same in virtual time.
 import type { PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -11,6 +11,8 @@ import type { Refusal, Trouble } from './trouble.js';
 
 /** Who has asked something, and is no replica yet. */
 export interface Guest {
+  /** The node that its certificate names; absent or 0: it has shown none. */
+  readonly node?: number;
   /** It still waits. */
   readonly alive: boolean;
   /** Takes one client frame, once. */

@@ -4,9 +4,13 @@ import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { encodeGuestFrame, PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
+import type { Gate } from '../tls/gate.js';
+import { nodeAt } from '../tls/identity.js';
+import type { Tls } from '../tls/tls.js';
 import { type HostPort, parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import type { NetworkHost } from './network.js';
+import { refusalAtGate } from './peer-tls.js';
 import { type LinkEvents, TcpLink } from './tcp-link.js';
 
 export interface PeerPortOptions {
@@ -15,6 +19,7 @@ export interface PeerPortOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly keepAlive: boolean;
+  readonly tls?: Tls | undefined;
   /** Of every connection that comes in. */
   readonly events: LinkEvents;
   /** Why nobody can call; '' when they can. Once per change. */
@@ -41,6 +46,7 @@ export class PeerPort {
   readonly #strangers = new Set<TcpLink>();
   readonly #guests = new Set<TcpLink>(); // strangers whose questions are being answered
   readonly #sockets = new Set<Socket>(); // the server closes when they have
+  #gate: Gate | undefined;
   #problem = '';
   #closed = false;
 
@@ -63,6 +69,7 @@ export class PeerPort {
       if (!PASSING.has(code)) throw new EraftError(taken ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', what, { cause: error });
       this.#tryLater(what);
     }
+    this.#gate = this.#o.tls?.gate({ callers: 'nodes', pass: (socket) => this.#meet(socket), refusal: refusalAtGate });
   }
 
   /** Of use when the system chose it; 0: it does not listen yet. */
@@ -86,6 +93,7 @@ export class PeerPort {
     this.#strangers.delete(link);
     this.#guests.add(link);
     host.onGuest(question, {
+      node: nodeAt(link.socket),
       get alive() {
         return link.open;
       },
@@ -103,6 +111,7 @@ export class PeerPort {
 
   async close(): Promise<void> {
     this.#closed = true;
+    this.#gate?.close();
     for (const link of [...this.#strangers, ...this.#guests]) link.close('closing');
     if (!this.#server.listening) return;
     const force = this.#o.clock.after(CLOSE_MS, () => {
@@ -154,25 +163,33 @@ export class PeerPort {
       socket.destroy();
       return;
     }
-    if (this.#strangers.size >= STRANGERS_MAX) this.#makeRoom();
+    this.#makeRoom();
     if (!this.#o.keepAlive) socket.unref();
+    this.#sockets.add(socket);
+    socket.on('close', () => this.#sockets.delete(socket));
+    if (this.#o.tls === undefined) this.#meet(socket);
+    else if (this.#gate === undefined) socket.destroy();
+    else this.#gate.take(socket);
+  }
+
+  #meet(socket: Socket): void {
     const link = new TcpLink(socket, new FrameReader(PEER_HELLO_BYTES_MAX), 0, this.#o.events);
     socket.on('data', (chunk) => link.push(chunk));
     this.#strangers.add(link);
-    this.#sockets.add(socket);
-    socket.on('close', () => this.#sockets.delete(socket));
   }
 
   #makeRoom(): void {
-    const from = new Map<string | undefined, TcpLink[]>();
-    for (const link of this.#strangers) {
-      const address = link.socket.remoteAddress;
-      const links = from.get(address);
-      if (links === undefined) from.set(address, [link]);
-      else links.push(link);
+    const met = [...this.#strangers].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
+    const strangers = [...(this.#gate?.waiting ?? []), ...met];
+    if (strangers.length < STRANGERS_MAX) return;
+    const from = new Map<string | undefined, Socket[]>();
+    for (const socket of strangers) {
+      const sockets = from.get(socket.remoteAddress);
+      if (sockets === undefined) from.set(socket.remoteAddress, [socket]);
+      else sockets.push(socket);
     }
-    let most: TcpLink[] = [];
-    for (const links of from.values()) if (links.length > most.length) most = links;
-    most[0]?.close('too many connections of strangers');
+    let most: Socket[] = [];
+    for (const sockets of from.values()) if (sockets.length > most.length) most = sockets;
+    most[0]?.destroy();
   }
 }

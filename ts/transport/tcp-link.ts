@@ -47,7 +47,7 @@ export class TcpLink {
   quietIn = 0;
   quietOut = 0;
   #stalled = 0;
-  #stalledQueue = 0;
+  #takenBytes = 0;
   #frameLooks = 0;
   #framesSeen = 0;
   readonly socket: Socket;
@@ -106,8 +106,9 @@ export class TcpLink {
   /** For the watchdog, on a link to send on: says something when it is idle, and gives up a peer that takes nothing. */
   lookAtQueue(): void {
     const queued = this.queuedBytes;
-    this.#stalled = queued > 0 && queued >= this.#stalledQueue && this.#stalledQueue > 0 ? this.#stalled + 1 : 0;
-    this.#stalledQueue = queued;
+    const taken = this.sentBytes - queued; // not the length of the queue: with TLS, each write stays there for a turn
+    this.#stalled = queued > 0 && taken === this.#takenBytes ? this.#stalled + 1 : 0;
+    this.#takenBytes = taken;
     if (this.#stalled > STALLED_LOOKS_MAX) this.close('it takes nothing');
     else if (queued === 0 && ++this.quietOut > 1) {
       this.send(encodeRaftFrame([]), []);

@@ -4,19 +4,21 @@
 //
 // What comes in over a connection can end that connection, never the replica. Files: peer-port.ts accepts, tcp-link.ts is one
 // connection, tcp-peer.ts the two of a pair; here they are made, judged and given up. complaints.ts tells what goes wrong.
-import { Socket } from 'node:net';
+import { connect } from 'node:net';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
 import { PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX, type PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
+import type { Tls } from '../tls/tls.js';
 import { hostPortOf } from './address.js';
 import { Backoff } from './backoff.js';
 import { Complaints } from './complaints.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHost, PeerCounters, Places } from './network.js';
 import { PeerPort } from './peer-port.js';
+import { hungUpOnTls, judgeCertificate } from './peer-tls.js';
 import { type LinkEvents, TcpLink } from './tcp-link.js';
 import { Peer, type SecondCaller } from './tcp-peer.js';
 import { byUs, runsTwice, unreachable } from './trouble.js';
@@ -34,6 +36,7 @@ export interface TcpNetworkOptions {
   readonly queueBytesMax: number;
   /** false: connections do not keep the process running. */
   readonly keepAlive: boolean;
+  readonly tls?: Tls | undefined;
   /** An idle sender says so this often; ms. */
   readonly pingMs?: number;
 }
@@ -54,6 +57,7 @@ export class TcpNetwork implements Network {
   readonly #complaints: Complaints;
   #host: NetworkHost | null = null;
   #watchdog: Timer | null = null;
+  #stopWatching: (() => void) | undefined;
   #closed = false;
 
   constructor(options: TcpNetworkOptions) {
@@ -69,6 +73,9 @@ export class TcpNetwork implements Network {
     await this.#port.open();
     for (const peer of this.#peers.values()) this.#dial(peer);
     this.#watch();
+    this.#stopWatching = this.#options.tls?.watch((trustsLess) => {
+      if (trustsLess) for (const id of this.#peers.keys()) this.disconnect(id);
+    });
   }
 
   /** Where it listens: of use when the port was chosen by the system. */
@@ -147,6 +154,7 @@ export class TcpNetwork implements Network {
     if (this.#closed) return;
     this.#closed = true;
     this.#watchdog?.cancel();
+    this.#stopWatching?.();
     for (const peer of this.#peers.values()) {
       peer.timer?.cancel();
       peer.outbound?.end('closing');
@@ -158,7 +166,7 @@ export class TcpNetwork implements Network {
 
   // ---- connections that we dial, to receive on
 
-  #dial(peer: Peer): void {
+  #dial(peer: Peer, tls = this.#options.tls ?? null): void {
     const host = this.#host;
     const { place } = peer;
     if (this.#closed || host === null || place === null) return;
@@ -171,11 +179,12 @@ export class TcpNetwork implements Network {
         return true;
       },
     };
-    const socket = new Socket({ onread } as ConstructorParameters<typeof Socket>[0]);
+    const target = { ...place, noDelay: true, onread };
+    const socket = tls === null ? connect(target) : tls.connect(target, peer.id);
     if (!this.#options.keepAlive) socket.unref();
     const link = new TcpLink(socket, reader, peer.id, this.#dialled);
     peer.inbound = link;
-    socket.connect({ ...place, noDelay: true }, () => link.sendHello(host.hello(peer.id)));
+    socket.once(tls === null ? 'connect' : 'secureConnect', () => link.sendHello(host.hello(peer.id)));
   }
 
   /** It has called, so it is there: now is the time to call back, whatever was waited for. */
@@ -226,8 +235,12 @@ export class TcpNetwork implements Network {
       peer.inbound = undefined;
       this.#settle(peer);
       if (this.#closed || peer.inbound !== undefined) return; // it has called meanwhile, and was called back
+      if (this.#options.tls?.isOptional === true && hungUpOnTls(link)) {
+        this.#dial(peer, null);
+        return;
+      }
       if (!link.admitted) {
-        if (!link.refused && peer.place !== null) this.#complaints.tell(peer, unreachable(peer.place, link.error, why));
+        if (!link.refused && peer.place !== null) this.#complaints.tell(peer, unreachable(peer.place, link, why));
         peer.missed();
       }
       const ms = peer.backoff.next();
@@ -245,7 +258,7 @@ export class TcpNetwork implements Network {
       const host = this.#host;
       if (host === null) return;
       if (link.admitted) throw new Error('a second hello');
-      const refusal = host.judge(hello, null);
+      const refusal = judgeCertificate(link, hello) ?? host.judge(hello, null);
       if (refusal !== null) {
         this.#complaints.refuseCaller(this.#peers.get(hello.replica), link, hello, refusal);
         return;

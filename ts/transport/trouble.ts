@@ -1,6 +1,8 @@
 import type { ErrorCode } from '../base/errors.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
+import { tlsReason } from '../tls/reasons.js';
 import type { HostPort } from './address.js';
+import { hungUpOnTls } from './peer-tls.js';
 import type { TcpLink } from './tcp-link.js';
 
 /** Why a replica does not take another one in. */
@@ -25,12 +27,18 @@ export function byThem({ code, about, why }: PeerRefusal, proven: boolean): Trou
   return { by: 'them', code, about, why, proven };
 }
 
-/** @param error - of the system, if it gave one; else `why` says what went wrong */
-export function unreachable({ host, port }: HostPort, error: NodeJS.ErrnoException | null, why: string): Trouble {
-  const what = NETWORK_ERRORS[error?.code ?? ''] ?? (why || 'it closed the connection');
+/** @param why - what went wrong, if the system has not said so */
+export function unreachable({ host, port }: HostPort, link: TcpLink, why: string): Trouble {
+  const fault = tlsReason(link.error);
+  if (fault !== undefined) return byUs({ code: 'ERAFT_TLS', about: 0, why: `${host}:${port}: ${fault}` }, false);
+  const what = hungUpOnTls(link)
+    ? HUNG_UP
+    : (NETWORK_ERRORS[link.error?.code ?? ''] ?? (why || 'it closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
   return { by: 'network', code, about: 0, why: `${host}:${port} cannot be reached: ${what}`, proven: false };
 }
+
+const HUNG_UP = 'it hung up on TLS. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
 
 const NETWORK_ERRORS: Readonly<Record<string, string>> = {
   ENOTFOUND: 'the name does not resolve (ENOTFOUND); it is looked up again at each attempt',

@@ -35,7 +35,9 @@ class Live {
 /** Ends early at Ctrl-C, with the result so far. */
 export async function runBench(plan: BenchPlan, io: Io): Promise<BenchResult> {
   const clients = await Promise.all(
-    Array.from({ length: plan.connections }, () => Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs })),
+    Array.from({ length: plan.connections }, () =>
+      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, tls: plan.tls }),
+    ),
   );
   const live = new Live(io);
   const interrupt = new AbortController();

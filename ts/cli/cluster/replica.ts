@@ -124,7 +124,7 @@ export class SupervisedReplica {
   }
 }
 
-/** Options of `serve` in the environment would change all three alike; ports and folders cannot be shared. */
+/** Options of `serve` in the environment would change all three alike; ports, folders and certificates cannot be shared. */
 function optionsLeftOut(environment: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
   const own = new Set([
     'ERAFT_ID',
@@ -134,5 +134,7 @@ function optionsLeftOut(environment: Readonly<Record<string, string | undefined>
     'ERAFT_PEER_LISTEN',
     'ERAFT_ADVERTISE',
   ]);
-  return Object.fromEntries(Object.entries(environment).filter(([name]) => !own.has(name)));
+  return Object.fromEntries(
+    Object.entries(environment).filter(([name]) => !own.has(name) && !name.startsWith('ERAFT_TLS')),
+  );
 }

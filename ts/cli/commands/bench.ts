@@ -4,7 +4,7 @@ import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workl
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import type { Action } from '../program.js';
-import { type ClientFlags, endpointsOf, timeoutOf, wholeNumber, withClientFlags } from './shared.js';
+import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, wholeNumber, withClientFlags } from './shared.js';
 
 interface BenchFlags extends ClientFlags {
   readonly connections: string;
@@ -37,6 +37,7 @@ function oneOf<T extends string>(name: string, given: string, names: readonly T[
 export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
   const plan: BenchPlan = {
     workload,
+    tls: tlsOf(flags, io),
     endpoints: endpointsOf(flags, io),
     timeoutMs: timeoutOf(flags, io),
     connections: wholeNumber('--connections', flags.connections, 1, 10_000),

@@ -5,6 +5,7 @@ import type { Client } from '../../client/client.js';
 import type { ScanOptions } from '../../client/key-value.js';
 import type { RangeOptions } from '../../client/range.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
+import type { ClientTlsOptions } from '../../tls/options.js';
 import { UsageError } from '../exit.js';
 import { type Io, readAll } from '../io.js';
 
@@ -12,6 +13,10 @@ import { type Io, readAll } from '../io.js';
 export const DEFAULT_ENDPOINTS = ['127.0.0.1:2460', '127.0.0.1:2461', '127.0.0.1:2462'];
 
 export interface ClientFlags {
+  readonly tls?: boolean;
+  readonly tlsCa?: string;
+  readonly tlsCert?: string;
+  readonly tlsKey?: string;
   readonly endpoints?: string;
   readonly timeout?: string;
 }
@@ -24,6 +29,10 @@ export function withClientFlags(command: Command, timeoutMs = TIMEOUT_MS): Comma
       '-e, --endpoints <list>',
       `addresses of replicas, as host:port,… (ERAFT_ENDPOINTS; default ${DEFAULT_ENDPOINTS.join(',')})`,
     )
+    .option('--tls', 'connect with TLS, trusting the authorities that Node trusts (ERAFT_TLS=true)')
+    .option('--tls-ca <path>', 'connect with TLS, trusting this authority (ERAFT_TLS_CA)')
+    .option('--tls-cert <path>', 'show this certificate (ERAFT_TLS_CERT)')
+    .option('--tls-key <path>', 'the key of that certificate (ERAFT_TLS_KEY)')
     .option('--timeout <ms>', `give up after this many milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
 }
 
@@ -40,6 +49,17 @@ export function endpointsOf(flags: ClientFlags, io: Io): readonly string[] {
     `--endpoints or ERAFT_ENDPOINTS is ${JSON.stringify(given)}`,
     'give at least one address, as host:port',
   );
+}
+
+/** undefined: without TLS. */
+export function tlsOf(flags: ClientFlags, { environment }: Io): ClientTlsOptions | undefined {
+  const {
+    tlsCa: ca = environment.ERAFT_TLS_CA,
+    tlsCert: cert = environment.ERAFT_TLS_CERT,
+    tlsKey: key = environment.ERAFT_TLS_KEY,
+  } = flags;
+  const isOn = flags.tls ?? !['', 'false', '0'].includes(environment.ERAFT_TLS ?? '');
+  return isOn || (ca ?? cert ?? key) !== undefined ? { ca, cert, key } : undefined;
 }
 
 export function timeoutOf(flags: ClientFlags, io: Io, otherwise = TIMEOUT_MS): number {
@@ -76,7 +96,7 @@ export async function withClient<R>(
   const endpoints = endpointsOf(flags, io);
   const timeoutMs = timeoutOf(flags, io, otherwiseMs);
   const { Client } = await import('../../client/client.js');
-  const client = await Client.connect(endpoints, { timeoutMs });
+  const client = await Client.connect(endpoints, { timeoutMs, tls: tlsOf(flags, io) });
   try {
     return await work(client);
   } finally {

@@ -3,10 +3,11 @@ import type { Command } from 'commander';
 import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { EXIT, type ExitCode } from '../exit.js';
+import type { GetOptions } from '../http-get.js';
 import { amount, type Io, tableOf, write } from '../io.js';
 import type { Action } from '../program.js';
 import { isUnusable, shardTable } from '../shard-table.js';
-import { type ClientFlags, endpointsOf, timeoutOf, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, withClient, withClientFlags } from './shared.js';
 
 const HTTP_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
@@ -45,7 +46,9 @@ function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[
 function remarks(status: ClusterStatus): string[] {
   const { replicas } = status;
   const lines = [...levelRemark(status), ...voterRemarks(status)];
-  for (const { id, problem, diskFull, peers = [] } of replicas) {
+  for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
+    if (tls?.problem !== undefined) lines.push(`replica ${id} goes on with its old TLS files: ${tls.problem}`);
+    if (tls?.optional) lines.push(`replica ${id}: TLS is optional, and ${tls.plainConnections} callers are without it`);
     if (problem !== undefined) lines.push(`replica ${id}: ${problem}`);
     if (diskFull === true) lines.push(`replica ${id}: the disk is full, so another replica leads if it has room`);
     for (const { id: peer, sending, outrun, refused, unreachable } of peers) {
@@ -110,8 +113,8 @@ export function statusTable(status: ClusterStatus): string {
 
 /** Over HTTP, since a cluster that has not formed takes no clients yet. Of several answers, the one that says most. */
 async function askedOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus | undefined> {
-  const patienceMs = Math.min(timeoutOf(flags, io), HTTP_MS_MAX);
-  const answers = await Promise.all(endpointsOf(flags, io).map((endpoint) => statusAt(endpoint, patienceMs)));
+  const options = { timeoutMs: Math.min(timeoutOf(flags, io), HTTP_MS_MAX), tls: tlsOf(flags, io) };
+  const answers = await Promise.all(endpointsOf(flags, io).map((endpoint) => statusAt(endpoint, options)));
   const found = answers.flatMap((answer) => answer ?? []);
   const clusters = new Set(found.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== ''));
   if (clusters.size > 1)
@@ -135,17 +138,13 @@ export function bestOf(found: readonly ClusterStatus[]): ClusterStatus | undefin
   return { ...best, replicas };
 }
 
-async function statusAt(endpoint: string, patienceMs: number): Promise<ClusterStatus | undefined> {
-  // Not AbortSignal.timeout: its timer does not keep the process alive, nor does fetch once the other side has closed.
-  const patience = new AbortController();
-  const timer = setTimeout(() => patience.abort(), patienceMs);
+async function statusAt(endpoint: string, options: GetOptions): Promise<ClusterStatus | undefined> {
+  const { httpGet } = await import('../http-get.js');
   try {
-    const answer = await fetch(`http://${endpoint}/v1/status`, { signal: patience.signal });
-    return answer.ok ? parseClusterStatus(await answer.text()) : undefined;
+    const answer = await httpGet(endpoint, '/v1/status', options);
+    return answer.status === 200 ? parseClusterStatus(answer.body) : undefined;
   } catch {
     return undefined; // another one may answer; if none does, the client says why
-  } finally {
-    clearTimeout(timer);
   }
 }
 

@@ -41,6 +41,12 @@ export function loadSettings(sources: Sources): Settings {
 }
 
 function setting(option: Option, given: unknown, source: string): Setting {
+  if (typeof given === 'string' && given.includes('PRIVATE KEY-----'))
+    throw new UsageError(
+      `${option.name} (${source}) holds a private key`,
+      'options are shown to people',
+      'name its file',
+    );
   try {
     return { option, value: option.kind.parse(given), source };
   } catch (error) {
@@ -129,6 +135,7 @@ const OTHER_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',
   'ERAFT_CONFIG',
+  'ERAFT_TLS',
   'ERAFT_TARGET_DIR',
   'ERAFT_SEED',
   'ERAFT_SOAK',

@@ -5,11 +5,13 @@ import type { FrontChoice } from '../../server/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
-import { type HostPort, isLoopback, isWildcard, parseHostPort } from '../../transport/address.js';
+import { checkTls, type TlsOptions } from '../../tls/options.js';
+import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
+import { checkExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
 import type { Peers, Value } from './kinds.js';
 import type { Settings } from './load.js';
-import { flagOf, variableOf } from './options.js';
+import { flagOf } from './options.js';
 
 export interface ServeConfig {
   readonly id: number;
@@ -20,6 +22,7 @@ export interface ServeConfig {
   readonly clusterName: string;
   readonly listen: HostPort;
   readonly peerListen: string | undefined;
+  readonly tls: TlsOptions | undefined;
   readonly advertise: string | undefined;
   readonly redis: ServerOptions['redis'];
   readonly labels: Labels | undefined;
@@ -48,6 +51,7 @@ export function serveConfig(settings: Settings): ServeConfig {
     clusterName: String(value('clusterName')),
     listen: parseHostPort(String(value('listen'))),
     peerListen: (value('peerListen') as string | undefined) ?? peers[id],
+    tls: tlsOf(settings),
     advertise: value('advertise') as string | undefined,
     redis: redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise },
     labels: value('label') as Labels | undefined,
@@ -64,7 +68,7 @@ export function serveConfig(settings: Settings): ServeConfig {
   checkLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
   checkServerLimits(config.serverLimits);
   checkMembership(config);
-  checkExposure(config, value('allowInsecureListen') === true);
+  checkPorts(config, value);
   return config;
 }
 
@@ -95,22 +99,23 @@ function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
   }
 }
 
-/** Loopback is safe without authentication, anything else is the user's decision. */
-function checkExposure(config: ServeConfig, allowed: boolean): void {
-  const { listen, peerListen, advertise, redis } = config;
-  const doors = [
-    ['listen', listen] as const,
-    ...(redis === undefined ? [] : [['redisListen', redis.listen] as const]),
-    ...(peerListen === undefined ? [] : [['peerListen', parseHostPort(peerListen)] as const]),
-  ];
-  for (const [name, { host, port }] of doors) {
-    if (isLoopback(host) || allowed) continue;
-    throw new UsageError(
-      `${name} ${host}:${port} is reachable from other machines`,
-      'eraft has no authentication yet: whoever reaches the port can read and change all data',
-      `listen on 127.0.0.1, or allow it with ${flagOf('allowInsecureListen')} (${variableOf('allowInsecureListen')}=true)`,
-    );
+function tlsOf(settings: Settings): TlsOptions | undefined {
+  const names = ['tlsCa', 'tlsCert', 'tlsKey', 'tlsOptional', 'tlsRequireClientCert'];
+  const values = names.map((name) => settings.get(name)?.value);
+  const [ca, cert, key, optional, requireClientCert] = values;
+  return values.some(Boolean) ? ({ ca, cert, key, optional, requireClientCert } as TlsOptions) : undefined;
+}
+
+function checkPorts(
+  { listen, peerListen, advertise, tls }: ServeConfig,
+  value: (name: string) => Value | undefined,
+): void {
+  if (tls !== undefined) checkTls('eraft serve', tls, peerListen !== undefined);
+  const protection = { tls, auth: value('auth') === true, insecure: value('insecure') === true };
+  for (const address of [value('listen'), value('redisListen')]) {
+    if (address !== undefined) checkExposure(String(address), 'clients', protection);
   }
+  if (peerListen !== undefined) checkExposure(peerListen, 'nodes', protection);
   if (isWildcard(listen.host) && advertise === undefined) {
     throw new UsageError(
       `clients cannot connect to the address ${listen.host}:${listen.port}`,

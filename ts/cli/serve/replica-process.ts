@@ -9,6 +9,8 @@ import { VERSION } from '../../base/version.js';
 import { askToJoin } from '../../embed/joining.js';
 import { type Joined, type Newcomer, ReplicaNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
+import { loadTls } from '../../tls/load.js';
+import type { Tls } from '../../tls/tls.js';
 import { SERVING } from '../cluster/replica.js';
 import type { ServeConfig } from '../config/replica.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
@@ -45,6 +47,7 @@ export async function runReplica(
   logger.info(`${found}; serving clients on ${server.address}`, {
     peers: config.peerListen ?? 'none',
     ...(config.redis && { redis: server.redisAddress }),
+    ...(config.tls && { tls: config.tls.optional ? 'optional' : 'required' }),
     dataDir,
     cluster: replica.clusterId || 'new',
     version: VERSION,
@@ -89,7 +92,9 @@ interface Opened {
 /** Binds the port first: one that is taken is noticed before the recovery, and /health answers during it. */
 async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   const { host, port } = config.listen;
+  const tls = config.tls && (await loadTls(config.tls, { hasPeers: config.peerListen !== undefined, logger }));
   const server = await Server.listen({
+    tls,
     host,
     port,
     server: config.server,
@@ -104,6 +109,7 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
       ...(config.join === undefined ? { id: config.id, peers: config.peers } : { join: joining(config.join, logger) }),
       clusterName: config.clusterName,
       ...(config.peerListen === undefined ? {} : { peerListen: config.peerListen }),
+      tls,
       clientAddress: config.advertise ?? server.address,
       labels: config.labels,
       logger,
@@ -120,13 +126,13 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   }
 }
 
-function joining(endpoints: string, logger: Logger): (newcomer: Newcomer) => Promise<Joined> {
-  return async (newcomer) => {
+function joining(endpoints: string, logger: Logger): (newcomer: Newcomer, tls?: Tls) => Promise<Joined> {
+  return async (newcomer, tls) => {
     logger.info(`asking ${endpoints} to take this replica in (--join)`);
     try {
-      return await askToJoin(endpoints, newcomer);
+      return await askToJoin(endpoints, newcomer, tls);
     } catch (cause) {
-      if (!EraftError.is(cause) || cause.code === 'ERAFT_REPLICA_UNKNOWN') throw cause;
+      if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
       const advice =
         '--join must name a running replica of the cluster, at the address that clients use (its --listen), or other replicas (its --peer-listen)';
       throw new EraftError(cause.code, `${endpoints} did not take this replica in: ${cause.message}. ${advice}`, {

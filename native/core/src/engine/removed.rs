@@ -23,7 +23,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::core::Core;
 use super::snapshots;
-use crate::sys::{PIECE_BYTES, Shrinking};
+use crate::sys::{PIECE_BYTES, Shrinking, restrict};
 
 /// How often to look for new files, and for removed ones.
 const LOOK: Duration = Duration::from_millis(500);
@@ -104,9 +104,9 @@ impl Removed {
     fn hold(&mut self, folder: &Path) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let path = entry.path();
-            let large = entry
-                .metadata()
-                .is_ok_and(|of| of.is_file() && of.len() >= LARGE_BYTES);
+            let Ok(of) = entry.metadata() else { continue };
+            restrict(&path, &of);
+            let large = of.is_file() && of.len() >= LARGE_BYTES;
             if !large || self.held.len() >= HELD_MAX || self.held.contains_key(&path) {
                 continue;
             }

@@ -17,7 +17,7 @@ use super::options::DELETIONS_WINDOW;
 use super::representation::Representation;
 use super::state::State;
 use super::{MemoryDisk, StoreError, StoreOptions};
-use crate::sys;
+use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// Of keys and values; docs/log-format.md.
 const FORMAT: u32 = 4;
@@ -52,6 +52,9 @@ impl Database {
             ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
         let place = options.memory.as_ref().map(|memory| memory.place(path));
         let path = place.as_deref().unwrap_or(path);
+        if place.is_none() {
+            let _ = RealFileSystem.create_dir(path); // RocksDB says why not
+        }
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
             haste,
@@ -62,8 +65,16 @@ impl Database {
             read_persisted: tier(ReadTier::Persisted),
             memory: options.memory.clone(),
         };
+        database.make_private();
         database.identify(identity)?;
         Ok(database)
+    }
+
+    /// At both ends of its life. In between, `engine/removed.rs` meets each new file.
+    fn make_private(&self) {
+        if self.memory.is_none() {
+            sys::make_private(self.db.path());
+        }
     }
 
     /// Writes who owns the store, or compares it.
@@ -280,6 +291,7 @@ impl Drop for Database {
     /// What is in the memtables is not flushed: the log has it.
     fn drop(&mut self) {
         self.db.cancel_all_background_work(true);
+        self.make_private();
     }
 }
 

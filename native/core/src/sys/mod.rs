@@ -10,6 +10,7 @@
 
 mod memory;
 mod memory_state;
+mod private;
 mod real;
 mod shrinking;
 
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 pub use memory::{Fault, MemoryFileSystem};
 pub(crate) use memory_state::Random;
+pub(crate) use private::{make_private, restrict};
 pub use real::RealFileSystem;
 pub(crate) use shrinking::{PIECE_BYTES, Shrinking};
 

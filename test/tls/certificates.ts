@@ -1,0 +1,62 @@
+// Certificates good and bad, and ways to knock with them.
+import { once } from 'node:events';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { connect as connectPlain } from 'node:net';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { connect } from 'node:tls';
+import { issue, makeAuthority, type Subject } from '../../ts/cli/authority.js';
+import { parseHostPort } from '../../ts/transport/address.js';
+
+export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
+
+export const [OURS, THEIRS] = await Promise.all([makeAuthority(), makeAuthority()]);
+export const ca = OURS.cert;
+export const EXPIRED = { days: -0.5 };
+export const ANYWHERE = '127.0.0.1:0';
+
+export async function ofClient(name: string, more: Partial<Subject> = {}, authority = OURS): Promise<Pems> {
+  return { ca, ...(await issue(authority, { name, hosts: [], days: 1, ...more })) };
+}
+
+export function ofNode(id: number, more: Partial<Subject> = {}, authority = OURS): Promise<Pems> {
+  return ofClient(`eraft-node-${id}`, { hosts: ['127.0.0.1', 'localhost'], ...more }, authority);
+}
+
+export function pathsIn(dir: string): Pems {
+  return { ca: join(dir, 'ca'), cert: join(dir, 'cert'), key: join(dir, 'key') };
+}
+
+export async function inFiles(dir: string, pems: Partial<Pems>): Promise<Pems> {
+  await mkdir(dir, { recursive: true });
+  for (const [part, pem] of Object.entries(pems)) await writeFile(join(dir, part), pem);
+  return pathsIn(dir);
+}
+
+/** The first answer to these bytes; '': none. @param tls - undefined: without */
+export function knock(address: string, tls: Partial<Pems> | undefined, bytes: string | Uint8Array): Promise<string> {
+  const place = parseHostPort(address);
+  const socket = tls === undefined ? connectPlain(place) : connect({ ...place, ...tls });
+  socket.write(bytes);
+  return new Promise<string>((resolve) => {
+    socket.on('data', (chunk) => resolve(chunk.toString('latin1')));
+    socket.on('error', () => undefined).on('close', () => resolve(''));
+  }).finally(() => socket.destroy());
+}
+
+/** The certificate that is served there. */
+export async function servedAt(address: string): Promise<string> {
+  const socket = connect({ ...parseHostPort(address), rejectUnauthorized: false });
+  await once(socket, 'secureConnect');
+  const pem = String(socket.getPeerX509Certificate());
+  socket.destroy();
+  return pem;
+}
+
+/** For what no event tells. */
+export async function until(isSo: () => unknown): Promise<void> {
+  for (let looks = 0; !(await isSo()); looks++) {
+    if (looks > 2_000) throw new Error(`never so: ${isSo}`);
+    await delay(20);
+  }
+}

@@ -1,0 +1,143 @@
+// The ports for clients, with TLS.
+import assert from 'node:assert/strict';
+import { randomBytes, X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import { readdir, stat } from 'node:fs/promises';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import { Redis } from 'ioredis';
+import { httpGet } from '../../ts/cli/http-get.js';
+import { Client, type ClientTlsOptions } from '../../ts/client.js';
+import { parseHostPort } from '../../ts/transport/address.js';
+import { storesTest } from '../embed/stores.js';
+import { FRONTS } from '../server/fronts.js';
+import { ANYWHERE, ca, EXPIRED, inFiles, knock, ofClient, ofNode, THEIRS, until } from './certificates.js';
+
+const DOORS = { listen: ANYWHERE, redis: ANYWHERE };
+const timeoutMs = 30_000;
+const get = (path: string, more = ''): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${more}\r\n`;
+const UPGRADE = get(
+  '/v1/ws',
+  'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
+);
+
+function refused(address: string, tls: ClientTlsOptions | undefined, message: RegExp): Promise<void> {
+  return assert.rejects(Client.connect(address, { tls, timeoutMs }), { code: 'ERAFT_TLS', message });
+}
+
+for (const server of FRONTS) {
+  storesTest(`${server}: every door serves over TLS, and none without`, async (open, dir) => {
+    const pems = await ofNode(1);
+    const store = await open({ dir: join(dir, 'data'), tls: await inFiles(dir, pems) });
+    const { address, redisAddress = '' } = await store.serve({ ...DOORS, server });
+    await using client = await Client.connect(address.replace('127.0.0.1', 'localhost'), { tls: { ca }, timeoutMs });
+    const values = [1, 70_000, 1_000_000, 16_384, 1_000_000].map((bytes) => new Uint8Array(randomBytes(bytes)));
+    await Promise.all(values.map((value, i) => client.put(`k${i}`, value)));
+    assert.deepEqual(await Promise.all(values.map((_, i) => client.get(`k${i}`))), values);
+
+    const redis = new Redis({ ...parseHostPort(redisAddress), tls: { ca } });
+    const long = 'v'.repeat(1_000_000);
+    await redis.set('a', long).finally(() => redis.disconnect());
+    assert.ok((await httpGet(address, '/v1/kv/a', { tls: { ca }, timeoutMs })).body === long);
+    assert.match(
+      await knock(address, { ca }, get('/health', 'Connection: Upgrade\r\nUpgrade: h2c\r\n')),
+      /^HTTP\/1.1 200/,
+    );
+
+    const end = new Date(new X509Certificate(pems.cert).validTo);
+    assert.equal((await client.status()).replicas[0]?.tls?.expiresAt, end.toISOString());
+    const { body } = await httpGet(address, '/metrics', { tls: { ca }, timeoutMs });
+    assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(end) / 1_000}$`, 'm'));
+
+    await assert.rejects(Client.connect(address, { timeoutMs: 1_000 }), /takes only TLS/);
+    assert.doesNotMatch(await knock(address, undefined, get('/v1/kv/a')), /200/);
+    assert.match(await knock(redisAddress, undefined, 'GET a\r\n'), /^-ERR .*takes only TLS/);
+    // Who says nothing does not keep it from closing.
+    for (const at of [address, redisAddress])
+      await once(
+        connect(parseHostPort(at)).on('error', () => undefined),
+        'connect',
+      );
+  });
+
+  storesTest(`${server}: a client with TLS never goes on without`, async (open) => {
+    const { address } = await (await open()).serve({ listen: ANYWHERE, server });
+    await assert.rejects(Client.connect(address, { tls: { ca }, timeoutMs: 1_000 }), /does not speak TLS/);
+  });
+}
+
+storesTest('a client believes only its authority, for the host that it has dialled', async (open) => {
+  const store = await open();
+  const { address } = await store.serve({ listen: ANYWHERE, tls: await ofNode(1, { hosts: ['db.example'] }) });
+  await refused(address, { ca }, /is for db.example, not for 127.0.0.1/);
+  await refused(address, { ca: THEIRS.cert }, /not signed by a trusted authority/);
+  await refused(address, {}, /not signed by a trusted authority/);
+  await refused(address, { ca: new Uint8Array() }, /not a whole certificate/);
+  await refused(address, await ofClient('alice', EXPIRED), /has expired/);
+  assert.equal((await store.metrics()).tls?.name, 'eraft-node-1');
+});
+
+storesTest("every door refuses no certificate, a foreign one, an expired one and a node's", async (open) => {
+  const store = await open({ tls: { ...(await ofNode(1)), requireClientCert: true } });
+  const { address, redisAddress = '' } = await store.serve(DOORS);
+  const callers = [
+    [undefined, /takes only TLS/],
+    [{ ca }, /needs the certificate of a client/],
+    [await ofClient('alice', {}, THEIRS), /not signed by a trusted authority/],
+    [await ofClient('alice', EXPIRED), /has expired/],
+    [await ofNode(1), /needs the certificate of a client/],
+    [await ofClient('alice'), /^(HTTP\/1.1 (101|200|404)|\+PONG)/],
+  ] as const;
+  for (const [tls, answer] of callers) {
+    for (const request of [UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')])
+      assert.match(await knock(address, tls, request), answer);
+    assert.match(await knock(redisAddress, tls, 'PING\r\n'), answer);
+  }
+  await refused(address, { ca }, /needs the certificate of a client/);
+});
+
+storesTest('while TLS is optional, callers without it are served and counted', async (open) => {
+  const store = await open({ tls: { ...(await ofNode(1)), optional: true } });
+  await assert.rejects(store.serve({ ...DOORS, server: 'uws' }), /--server ws/);
+  const { address, redisAddress = '' } = await store.serve(DOORS);
+  const client = await Client.connect(address, { timeoutMs });
+  assert.equal((await store.metrics()).tls?.plainConnections, 1);
+  await client.close();
+  for (const tls of [undefined, { ca }]) {
+    assert.match(await knock(address, tls, get('/health')), /^HTTP\/1.1 200/);
+    assert.match(await knock(redisAddress, tls, 'PING\r\n'), /PONG/);
+  }
+  await until(async () => (await store.metrics()).tls?.plainConnections === 0);
+});
+
+storesTest('beyond loopback, no port opens unprotected', async (open) => {
+  const tls = await ofNode(1);
+  const listen = '192.0.2.1:2470';
+  await assert.rejects(open({ listen }), /eraft cert init/);
+  await assert.rejects(open({ id: 1, peers: { 1: listen }, tls: { ...tls, optional: true } }), /--tls-optional/);
+  const store = await open({ listen, tls });
+  await assert.rejects(store.serve({ listen }), /--auth/);
+  await assert.rejects(store.serve({ listen: ANYWHERE, redis: listen }), /--auth/);
+});
+
+storesTest('nobody else can read the files of a store, whatever the umask', async (open, parent) => {
+  const dir = join(parent, 'data');
+  const exposed = async (): Promise<string[]> => {
+    const names = ['.', ...(await readdir(dir, { recursive: true }))];
+    const found = await Promise.all(names.map((name) => stat(join(dir, name)).catch(() => undefined)));
+    return names.filter((_, i) => ((found[i]?.mode ?? 0) & 0o077) !== 0);
+  };
+  const umask = process.umask(0);
+  try {
+    const store = await open({ dir });
+    assert.equal((await stat(join(dir, 'store'))).mode & 0o777, 0o700);
+    await store.put('a', 'b');
+    await store.compact();
+    await until(async () => (await exposed()).length === 0);
+    await store.put('c', 'd');
+    await store.close();
+    assert.deepEqual(await exposed(), []);
+  } finally {
+    process.umask(umask);
+  }
+});

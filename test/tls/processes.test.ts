@@ -1,0 +1,90 @@
+// `eraft cert`, and a cluster of processes that turns TLS on as docs/encryption.md says.
+import assert from 'node:assert/strict';
+import { readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { Client, type ClientTlsOptions } from '../../ts/client.js';
+import { eraft } from '../cli/run.js';
+import { freePort } from '../cluster/ports.js';
+import { Server } from '../cluster/server.js';
+import { withFolder } from '../embed/folder.js';
+import { knock, until } from './certificates.js';
+
+const IDS = [1, 2, 3];
+
+/** Counts up without a pause while `work` runs. No call may fail. @returns how often */
+async function underLoad(
+  endpoints: string,
+  tls: ClientTlsOptions | undefined,
+  work: (client: Client) => Promise<void>,
+): Promise<number> {
+  await using client = await Client.connect(endpoints, { tls, timeoutMs: 60_000 });
+  let [count, goesOn] = [0, true];
+  const writers = Array.from({ length: 8 }, async () => {
+    for (; goesOn; count++) await client.increment('count', 1);
+  });
+  const working = work(client).finally(() => {
+    goesOn = false;
+  });
+  await Promise.all([working, ...writers]);
+  return count;
+}
+
+test('a cluster turns TLS on node by node, and no write is lost or fails', { timeout: 240_000 }, () =>
+  withFolder(async (dir) => {
+    const certs = join(dir, 'certs');
+    const cert = (...args: string[]) => eraft(['cert', ...args, '--dir', certs]);
+    const made = await cert('init', 'a.example', 'b.example,10.0.0.2', '::2');
+    assert.equal(made.code, 0, made.stderr);
+    const [alice, again, posing] = await Promise.all([
+      cert('client', 'alice'),
+      cert('init', 'a'),
+      cert('client', 'eraft-node-1'),
+    ]);
+    assert.deepEqual([alice.code, again.code, posing.code], [0, 2, 2]);
+    const flagsIn = (text: string, line = 0): string[] => text.split('\n')[line]?.split(' ').slice(1) ?? [];
+
+    const ports = await Promise.all([0, ...IDS, ...IDS].map(freePort));
+    const portOf = (id: number): number => ports[id] ?? 0;
+    const endpoints = IDS.map((id) => `127.0.0.1:${portOf(id)}`).join();
+    const peers = IDS.map((id) => `${id}=127.0.0.1:${portOf(id + 3)}`).join();
+    const servers = new Map<number, Server>();
+    const start = async (id: number, ...more: string[]): Promise<void> => {
+      servers.set(
+        id,
+        await Server.start(join(dir, `${id}`), portOf(id), portOf(id + 3), '--id', `${id}`, '--peers', peers, ...more),
+      );
+    };
+    const restartAll = async (client: Client, ...more: string[]): Promise<void> => {
+      for (const id of IDS) {
+        await servers.get(id)?.stop(id === 2 ? 'SIGKILL' : 'SIGTERM');
+        await start(id, ...flagsIn(made.stdout, id - 1), ...more);
+        await until(async () =>
+          (await client.status()).replicas.every(
+            (each) => each.reachable && each.peers?.every(({ connected }) => connected),
+          ),
+        );
+        await client.put('restarted', `${id}`);
+      }
+    };
+    try {
+      await Promise.all(IDS.map((id) => start(id)));
+      const plain = await underLoad(endpoints, undefined, (client) => restartAll(client, '--tls-optional'));
+      const encrypted = await underLoad(endpoints, { ca: join(certs, 'ca.crt') }, async (client) => {
+        await until(async () => (await client.status()).replicas.every(({ tls }) => tls?.plainConnections === 0));
+        await restartAll(client);
+      });
+      const asAlice = (...args: string[]) =>
+        eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(alice.stdout)]);
+      assert.equal(Number((await asAlice('get', 'count')).stdout), plain + encrypted);
+      assert.equal((await asAlice('backup', join(dir, 'backup'))).code, 0);
+      assert.match((await eraft(['status', '-e', endpoints])).stderr, /takes only TLS/);
+      for (const port of ports.slice(1))
+        assert.match(await knock(`127.0.0.1:${port}`, undefined, 'hello'), /takes only TLS/);
+    } finally {
+      await Promise.all([...servers.values()].map((server) => server.stop('SIGKILL')));
+    }
+    for (const name of await readdir(dir, { recursive: true }))
+      assert.equal((await stat(join(dir, name))).mode & 0o077, 0, name);
+  }),
+);

@@ -1,0 +1,151 @@
+// Files that change under a running node.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { rename, rm, symlink } from 'node:fs/promises';
+import { join } from 'node:path';
+import { describe } from 'node:test';
+import { connect } from 'node:tls';
+import { systemClock } from '../../ts/base/clock.js';
+import { Client } from '../../ts/client.js';
+import { loadTls } from '../../ts/tls/load.js';
+import { parseHostPort } from '../../ts/transport/address.js';
+import { freePort } from '../cluster/ports.js';
+import { storesTest } from '../embed/stores.js';
+import { FRONTS } from '../server/fronts.js';
+import {
+  ANYWHERE,
+  ca,
+  EXPIRED,
+  inFiles,
+  knock,
+  ofClient,
+  ofNode,
+  pathsIn,
+  servedAt,
+  THEIRS,
+  until,
+} from './certificates.js';
+
+const BOTH = ca + THEIRS.cert;
+
+describe('renewal', { concurrency: true }, () => {
+  storesTest('files that do not work are not taken', async (_, dir) => {
+    let look = (): unknown => undefined;
+    const after = (_ms: number, run: () => void) => {
+      look = run;
+      return { cancel: () => undefined };
+    };
+    const [old, next] = [{ ...(await ofNode(1)), ca: BOTH }, await ofNode(1)];
+    const tls = await loadTls(await inFiles(dir, old), {
+      hasPeers: true,
+      clock: { ...systemClock({ keepAlive: false }), after },
+    });
+    tls.watch();
+    const problem = async (): Promise<string> => {
+      await look();
+      await look();
+      return tls.status.problem ?? '';
+    };
+    for (const [files, why] of [
+      [{ cert: next.cert.slice(0, 300) }, /not a whole certificate/],
+      [{ cert: next.cert }, /belongs to another certificate/],
+      [{ key: '' }, /not a whole private key/],
+      [{ ca: '' }, /not a whole certificate/],
+      [{ ca: BOTH.slice(0, -100) }, /not a whole certificate/],
+      [{ ca: THEIRS.cert }, /not signed by a trusted/],
+      [await ofNode(1, EXPIRED), /has expired/],
+      [await ofNode(2), /is that of node 2/],
+    ] as const) {
+      await inFiles(dir, { ...old, ...files });
+      assert.match(await problem(), why);
+    }
+    await rm(pathsIn(dir).key);
+    assert.match(await problem(), /no such file/);
+    await inFiles(dir, { ...old, ca }); // the second authority is not written yet
+    await look();
+    assert.deepEqual(tls.material.texts, old);
+    await inFiles(dir, next);
+    assert.equal(await problem(), '');
+    assert.deepEqual(tls.material.texts, next);
+  });
+
+  for (const server of FRONTS) {
+    storesTest(`${server}: a swapped link renews the certificate, and connections stay`, async (open, dir) => {
+      const mount = async (version: string): Promise<string> => {
+        const pems = await ofNode(1);
+        await inFiles(join(dir, version), pems);
+        await symlink(version, join(dir, 'next'));
+        await rename(join(dir, 'next'), join(dir, 'now'));
+        return pems.cert;
+      };
+      await mount('0');
+      const store = await open({ dir: join(dir, 'data'), tls: pathsIn(join(dir, 'now')) });
+      const { address, redisAddress = '' } = await store.serve({ listen: ANYWHERE, redis: ANYWHERE, server });
+      await using client = await Client.connect(address, { tls: { ca }, timeoutMs: 30_000, silenceMs: 30_000 });
+      const states: string[] = [];
+      client.on('state', (state) => states.push(state));
+      for (const version of ['1', '2']) {
+        const cert = await mount(version);
+        await until(async () => (await servedAt(redisAddress)) === cert);
+        assert.equal(await servedAt(address), cert);
+        await client.put('a', version);
+      }
+      assert.deepEqual(states, []);
+    });
+  }
+
+  storesTest('a shared folder is taken over while its files are broken', async (open, dir) => {
+    const options = { dir: join(dir, 'data'), shared: true, tls: await inFiles(dir, await ofNode(1)) };
+    const [holder, other] = [await open(options), await open(options)];
+    await inFiles(dir, { key: '' });
+    await holder.close();
+    await other.put('a', 'b');
+  });
+
+  storesTest(
+    'the authority is replaced in a running cluster, and those of the old one are put out',
+    async (open, dir) => {
+      const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+      let renewals = 0;
+      const log = (text: string): void => {
+        if (text === 'new TLS files are in use') renewals++;
+      };
+      const logger = { debug: log, info: log, warn: log, error: log };
+      const start = async (id: number) =>
+        open({
+          dir: join(dir, `data-${id}`),
+          id,
+          peers,
+          logger,
+          tls: await inFiles(join(dir, `${id}`), await ofNode(id)),
+        });
+      const [store] = await Promise.all([start(1), start(2)]);
+      const { address, redisAddress = '' } = await store.serve({ listen: ANYWHERE, redis: ANYWHERE });
+      await using client = await Client.connect(address, {
+        tls: await inFiles(join(dir, '0'), await ofClient('alice')),
+        timeoutMs: 30_000,
+      });
+      const stolen = { ...(await ofClient('thief')), ca: BOTH };
+      const thief = connect({ ...parseHostPort(redisAddress), ...stolen }).on('error', () => undefined);
+      await once(thief.resume(), 'secureConnect');
+      const steps = [
+        async () => ({ ca: BOTH }),
+        async (id: number) => ({
+          ...(await (id === 0 ? ofClient('alice', {}, THEIRS) : ofNode(id, {}, THEIRS))),
+          ca: BOTH,
+        }),
+        async () => ({ ca: THEIRS.cert }),
+      ];
+      for (const step of steps) {
+        assert.equal(thief.destroyed, false);
+        renewals = 0;
+        for (const id of [0, 1, 2]) await inFiles(join(dir, `${id}`), await step(id));
+        await until(async () => (await client.put('a', 'b').then(() => renewals)) === 2);
+      }
+      await client.put('a', 'c');
+      await until(() => thief.destroyed);
+      assert.match(await knock(redisAddress, stolen, 'PING\r\n'), /not signed by a trusted/);
+      assert.match(await knock(peers[1], { ...(await ofNode(2)), ca: BOTH }, 'hello'), /not signed by a trusted/);
+    },
+  );
+});

@@ -1,0 +1,138 @@
+// eraft cert: an authority in a folder, and certificates of it for nodes and clients.
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { isIP } from 'node:net';
+import { join } from 'node:path';
+import type { Command } from 'commander';
+import { EraftError } from '../../base/errors.js';
+import { UINT32_MAX } from '../../base/limits.js';
+import { isNodeName, nodeName } from '../../tls/identity.js';
+import { isWildcard } from '../../transport/address.js';
+import type { Issued, Subject } from '../authority.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type Io, write } from '../io.js';
+import type { Action } from '../program.js';
+import { wholeNumber } from './shared.js';
+
+interface CertFlags {
+  readonly dir: string;
+  readonly days: string;
+  readonly force?: boolean;
+}
+
+interface Wanted extends Omit<Subject, 'days'> {
+  /** Without `.crt` and `.key`. */
+  readonly file: string;
+}
+
+const LOOPBACK = ['localhost', '127.0.0.1', '::1'];
+const DAYS_MAX = 3_650;
+
+function forNode(id: number, given: readonly string[]): Wanted {
+  const hosts = given.flatMap((list) => list.split(','));
+  const bad = hosts.find((host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)));
+  if (bad === undefined)
+    return { file: `node-${id}`, name: nodeName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
+  throw new UsageError(
+    `${JSON.stringify(bad)} is not a host`,
+    'a certificate names the hosts that clients dial',
+    'write a name or an IP address, without a port',
+  );
+}
+
+function forClient(name: string): Wanted {
+  if (/^[\w.@-]{1,64}$/.test(name) && !isNodeName(name)) return { file: `client-${name}`, name, hosts: [] };
+  throw new UsageError(
+    `a client cannot be called ${JSON.stringify(name)}`,
+    'a name has up to 64 letters, digits and . _ @ -, and eraft-node-ID is for nodes',
+    'choose another one',
+  );
+}
+
+async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags, io: Io): Promise<ExitCode> {
+  const { dir, force } = flags;
+  const days = wholeNumber('--days', flags.days, 1, DAYS_MAX);
+  const files = [...(isNew ? ['ca'] : []), ...wanted.map(({ file }) => file)];
+  const taken = files.flatMap((file) => pathsOf(dir, file)).find((path) => existsSync(path));
+  if (taken !== undefined && force !== true) {
+    const advice = isNew ? 'add to it with eraft cert node, or choose another --dir' : 'to renew it, add --force';
+    throw new UsageError(`${taken} exists`, 'it may be in use', advice);
+  }
+  const { makeAuthority, issue } = await import('../authority.js');
+  const authority = isNew ? await makeAuthority() : await authorityIn(dir);
+  const [ca, caKey] = pathsOf(dir, 'ca');
+  if (isNew) await save(dir, 'ca', authority);
+  for (const each of wanted) {
+    await save(dir, each.file, await issue(authority, { ...each, days }));
+    const [cert, key] = pathsOf(dir, each.file);
+    await write(io.stdout, `${each.file}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
+  }
+  if (isNew)
+    await write(io.stdout, `clients: --tls-ca ${ca}\nKeep ${caKey} away from the nodes: it makes certificates.\n`);
+  return EXIT.ok;
+}
+
+function pathsOf(dir: string, file: string): [cert: string, key: string] {
+  return [join(dir, `${file}.crt`), join(dir, `${file}.key`)];
+}
+
+/** While an authority is being replaced, its file holds two: the key says which one signs. */
+async function authorityIn(dir: string): Promise<Issued> {
+  try {
+    const [all = '', key = ''] = await Promise.all(pathsOf(dir, 'ca').map((path) => readFile(path, 'utf8')));
+    const secret = createPrivateKey(key);
+    if (secret.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not made by eraft');
+    const cert = all.split(/(?=-----BEGIN)/).find((each) => new X509Certificate(each).checkPrivateKey(secret));
+    if (cert === undefined) throw new Error('ca.key does not belong to ca.crt');
+    return { cert, key };
+  } catch (error) {
+    const advice = 'name the folder of eraft cert init with --dir';
+    throw new UsageError(`there is no authority in ${dir}`, (error as Error).message, advice);
+  }
+}
+
+async function save(dir: string, file: string, { cert, key }: Issued): Promise<void> {
+  try {
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+    for (const [i, path] of pathsOf(dir, file).entries()) {
+      await rm(path, { force: true }); // a file that is written over keeps its mode
+      await writeFile(path, i === 0 ? cert : key, { flag: 'wx', mode: 0o600, flush: true });
+    }
+  } catch (cause) {
+    throw new EraftError('ERAFT_IO', `cannot write certificates to ${dir}`, { cause });
+  }
+}
+
+export function addCert(program: Command, io: Io, run: (action: Action) => void): void {
+  const cert = program.command('cert').description('make certificates for nodes and clients');
+  const command = (name: string, about: string): Command =>
+    cert
+      .command(name)
+      .description(about)
+      .option('--dir <path>', 'the folder of the authority and its certificates', 'eraft-certs')
+      .option('--days <days>', 'how long a certificate lasts', '365');
+  command('init', 'make an authority, and a certificate for each node of a new cluster')
+    .argument('<hosts...>', 'of node 1, of node 2, …; several names of one node with commas')
+    .action((hosts: string[], flags: CertFlags) =>
+      run(() =>
+        make(
+          hosts.map((host, i) => forNode(i + 1, [host])),
+          true,
+          flags,
+          io,
+        ),
+      ),
+    );
+  command('node', 'make the certificate of one node')
+    .argument('<id>', 'for a node that is to join: one above the highest id that the cluster has had')
+    .argument('<hosts...>', 'the names and addresses at which it is dialled')
+    .option('--force', 'replace the one that is there')
+    .action((id: string, hosts: string[], flags: CertFlags) =>
+      run(() => make([forNode(wholeNumber('the id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
+    );
+  command('client', 'make the certificate of a client')
+    .argument('<name>', 'of its user')
+    .option('--force', 'replace the one that is there')
+    .action((name: string, flags: CertFlags) => run(() => make([forClient(name)], false, flags, io)));
+}
