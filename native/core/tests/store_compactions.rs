@@ -37,6 +37,50 @@ fn round(n: usize) -> Batch {
     })
 }
 
+fn until_merged(store: &Store, folder: &tempfile::TempDir) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let status = store.status();
+        if status.compactions_running == 0 && files(folder) < 12 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{status:?}");
+        thread::yield_now();
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_filter_that_is_larger_than_the_cache_is_not_read_for_each_key() {
+    let bytes_read = || -> u64 {
+        let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        io.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(&folder);
+    let mut log = Log::default();
+    let mut apply = |batch| {
+        let record = log.record(&[batch]);
+        store
+            .apply(GROUP, &mut views(&record), BLIND, &mut Vec::new())
+            .unwrap();
+    };
+    let key = |n: u32| n.to_be_bytes();
+    for file in 0..12 {
+        for part in file * 8..file * 8 + 8 {
+            apply(
+                (part * 8_000..(part + 1) * 8_000)
+                    .fold(Batch::new(), |batch, n| batch.put(&key(n), b"")),
+            );
+        }
+        store.flush().unwrap();
+    }
+    until_merged(&store, &folder);
+    let before = bytes_read();
+    apply((0..100).fold(Batch::new(), |batch, n| batch.append(&key(n), b"x")));
+    assert!(bytes_read() - before < 1 << 20);
+}
+
 #[test]
 fn files_are_merged_beside_the_work_and_nothing_is_lost() {
     let folder = tempfile::tempdir().unwrap();
@@ -51,15 +95,7 @@ fn files_are_merged_beside_the_work_and_nothing_is_lost() {
         store.pace_compactions();
     }
     let before = store.digest(GROUP).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let status = store.status();
-        if status.compactions_running == 0 && files(&folder) < 12 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{status:?}");
-        thread::yield_now();
-    }
+    until_merged(&store, &folder);
     store.flush().unwrap(); // forgets the digest, too
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);

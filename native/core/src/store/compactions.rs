@@ -26,7 +26,9 @@ pub(super) const FILES_TO_STOP: i32 = 40;
 const FILES_TO_HASTEN: i32 = 14;
 
 /// Of keys and values; half a millisecond of work.
-const PIECE_BYTES: usize = 256 * 1024;
+const PIECE_BYTES: usize = 512 * 1024;
+/// What a row costs besides its bytes.
+const ROW_BYTES: usize = 256;
 /// For the work of one.
 const RESTS: u32 = 3;
 /// Whoever closes the store waits for a rest to end.
@@ -78,7 +80,7 @@ pub(super) struct Unhurried {
 
 impl CompactionFilter for Unhurried {
     fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
-        self.bytes += key.len() + value.len();
+        self.bytes += ROW_BYTES + key.len() + value.len();
         if self.bytes >= PIECE_BYTES {
             self.bytes = 0;
             if !self.haste.0.load(Ordering::Relaxed) {
