@@ -24,7 +24,7 @@ export function timeFrame(group: number): Uint8Array {
  * What the leader of a group does for keys with a time to live. They expire by log time, so that has to go on while nobody writes.
  *
  * When a key falls due, a round begins: the time is written, which ends all such keys at once. Then they are looked for on a read thread
- * and deleted, some hundred in a record and one record at a time, so that others get their turn between them.
+ * and deleted, some hundred in a record and one record at a time. After each it rests as long as that took, so that others get their turn.
  */
 export class Expiry {
   readonly #context: KvContext;
@@ -40,6 +40,7 @@ export class Expiry {
   /** On the host's clock. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #holdUntil = Number.NEGATIVE_INFINITY;
+  #proposedAt = 0;
 
   constructor(context: KvContext, group: Group<Pending>) {
     this.#context = context;
@@ -50,7 +51,7 @@ export class Expiry {
   onApplied(): void {
     const { applier, id, isCurrent } = this.#group;
     const { applied, target } = applier;
-    if (applied >= this.#awaited) this.#search();
+    if (applied >= this.#awaited) this.#rest();
     if (!isCurrent || this.#roundAt !== null || (applied === this.#seen && applied === target)) return;
     this.#seen = applied;
     this.#dueAt = this.#context.machine.dueAt(id);
@@ -114,11 +115,17 @@ export class Expiry {
       group.demandApply();
       group.wake();
     };
+    this.#proposedAt = this.#context.clock.now();
     this.#context.ask(frame, { alive: true, reply });
   }
 
-  #search(): void {
+  #rest(): void {
+    const { clock } = this.#context;
     this.#awaited = NEVER;
+    this.#timer = clock.after(Math.min(clock.now() - this.#proposedAt, PAUSE_MS), () => this.#search());
+  }
+
+  #search(): void {
     if (this.#isDone) {
       this.#end(PAUSE_MS);
       return;

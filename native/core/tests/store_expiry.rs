@@ -134,3 +134,22 @@ fn a_group_whose_timers_have_all_left_it_has_nothing_to_do() {
         [false, true]
     );
 }
+
+#[test]
+fn searches_are_small_unless_writers_would_outrun_them() {
+    let mut shards = Shards::new();
+    let mut found_after = |keys: std::ops::Range<u32>| {
+        let batch = Batch::new().put(b"other", b"");
+        shards.one(
+            GROUP,
+            keys.fold(batch, |batch, i| batch.put_for(&i.to_be_bytes(), b"", 1)),
+        );
+        shards.pass(GROUP, 1);
+        let mut batch = Vec::new();
+        shards.store().expired(GROUP, &mut batch).unwrap();
+        batch.len()
+    };
+    let at_once = found_after(0..5_000);
+    assert!(found_after(5_000..6_000) > 10 * at_once);
+    assert_eq!(found_after(0..0), at_once);
+}

@@ -27,6 +27,8 @@ pub(super) struct Agenda {
     open: u64,
     closed: u64,
     taken: u64,
+    /// Timers that were set since the last search, and between the two before.
+    set_lately: [usize; 2],
 }
 
 impl Agenda {
@@ -37,6 +39,7 @@ impl Agenda {
             open: NEVER,
             closed: NEVER,
             taken: NEVER,
+            set_lately: [0; 2],
         };
         if has_timers {
             agenda.note(&[], 0);
@@ -65,6 +68,7 @@ impl Agenda {
     pub(super) fn written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
             self.note(timers.key(timer), timer.revision);
+            self.set_lately[0] += usize::from(timer.revision != NEVER);
         }
         self.closed = NEVER;
         self.due_at()
@@ -80,6 +84,13 @@ impl Agenda {
         for key in behind.chain([first.into()]).collect::<Vec<Key>>() {
             self.note(&key, 0);
         }
+    }
+
+    /// A search begins. Returns how many timers keep coming from one to the next.
+    pub(super) fn take_inflow(&mut self) -> usize {
+        let [last, before] = self.set_lately;
+        self.set_lately = [0, last];
+        last.min(before)
     }
 
     /// A stretch that may have a timer which is due by `time`. Until it is given back, it counts only timers that are written meanwhile.

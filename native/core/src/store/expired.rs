@@ -12,8 +12,10 @@ use crate::generated::command::eraft::command as fbs;
 const STRETCH_TIMERS: usize = 64;
 /// Of one search: timers that it reads, keys that it finds, and their bytes.
 const LOOKS_MAX: usize = 32 * 1024;
-const KEYS_MAX: usize = 512;
+const KEYS_MAX: usize = 8 * 1024;
 const BYTES_MAX: usize = 256 * 1024;
+/// Others wait while the keys of one search are deleted, so they are few. To them come twice as many as writers bring meanwhile.
+const KEYS_MIN: usize = 128;
 
 impl Store {
     /// The log time before which no key of the group expires, as far as it is evaluated. None: none ever does. No I/O.
@@ -27,7 +29,9 @@ impl Store {
     pub fn expired(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let slot = self.fronts.find(group).ok_or(StoreError::NotHere)?;
         let _alone = slot.search.lock();
+        let inflow = slot.agenda.lock().take_inflow();
         let mut search = Search {
+            keys_max: KEYS_MAX.min(KEYS_MIN + 2 * inflow),
             time: self.applied(group).time,
             ..Search::default()
         };
@@ -59,6 +63,7 @@ impl Store {
 #[derive(Default)]
 struct Search {
     time: u64,
+    keys_max: usize,
     looks: usize,
     commands: Vec<fbs::CommandHeader>,
     keys: Vec<u8>,
@@ -66,7 +71,9 @@ struct Search {
 
 impl Search {
     fn is_enough(&self) -> bool {
-        self.looks >= LOOKS_MAX || self.commands.len() >= KEYS_MAX || self.keys.len() >= BYTES_MAX
+        self.looks >= LOOKS_MAX
+            || self.commands.len() >= self.keys_max
+            || self.keys.len() >= BYTES_MAX
     }
 
     /// Takes the keys that are due. Returns what `Agenda::give_back` wants to know: they stay due, as their deletion may get lost.
