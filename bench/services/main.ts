@@ -13,6 +13,7 @@ import {
 import { renderMachine } from '../lib/machine.js';
 import { cpuMicrosOf } from '../lib/processes.js';
 import { figure, writeJson } from '../lib/report.js';
+import { median } from '../lib/rounds.js';
 import { steadyPlan } from '../shards/plans.js';
 import { PATIENCE_MS, type ShardedStore, withStore } from '../shards/store.js';
 import { SteadyLoad } from '../soak/steady-load.js';
@@ -26,6 +27,7 @@ interface Options extends PlaceOptions {
   readonly keys: number;
 }
 
+const WATCH_ROUNDS = 3;
 const CALLERS = 512;
 const VALUE = 'v'.repeat(256);
 /** Puts a second beside the keys that expire. */
@@ -41,44 +43,50 @@ async function flood(goesOn: (made: number) => boolean, call: (i: number) => Pro
   return made;
 }
 
-/** Watchers of keys that lie between those which are written, all on the leader. */
+/** Watchers of keys that lie between those which are written, all on the leader. In turns, as the store has better and worse seconds. */
 async function watch({ client, cluster }: ShardedStore, { seconds, watchers }: Options): Promise<string[]> {
-  await using listener = await Client.connect(cluster.endpoints, { timeoutMs: PATIENCE_MS });
-  const measure = async (): Promise<string> => {
+  const measure = async (): Promise<{ rate: number; micros: number }> => {
     const [end, before] = [performance.now() + seconds * 1_000, cpuMicrosOf(cluster.pids)];
     const puts = await flood(
       () => performance.now() < end,
       (i) => client.put(`${(i * 7_919) % 10_000}`, VALUE),
     );
-    return `${figure(puts / seconds)} puts/s, ${figure((cpuMicrosOf(cluster.pids) - before) / puts)} µs of the nodes for each`;
+    return { rate: puts / seconds, micros: (cpuMicrosOf(cluster.pids) - before) / puts };
+  };
+  const trial = async (count: number) => {
+    await using listener = await Client.connect(cluster.endpoints, { timeoutMs: PATIENCE_MS });
+    const heard = Array.from({ length: count }, (_, i) =>
+      listener
+        .watch({ prefix: `${i}/` })
+        [Symbol.asyncIterator]()
+        .next(),
+    );
+    await delay(2_000);
+    const cost = await measure();
+    const started = performance.now();
+    await Promise.all([
+      ...heard,
+      flood(
+        (i) => i < count,
+        (i) => client.put(`${i}/`, VALUE),
+      ),
+    ]);
+    return { count, ...cost, heardMs: performance.now() - started };
   };
   await measure(); // warms up
-  const heard: Promise<unknown>[] = [];
-  const lines: string[] = [];
-  for (const count of [0, 1, watchers]) {
-    while (heard.length < count)
-      heard.push(
-        listener
-          .watch({ prefix: `${heard.length}/` })
-          [Symbol.asyncIterator]()
-          .next(),
-      );
-    await delay(2_000);
-    lines.push(`${count} watchers of other keys: ${await measure()}`);
-  }
-  const started = performance.now();
-  await Promise.all([
-    ...heard,
-    flood(
-      (i) => i < watchers,
-      (i) => client.put(`${i}/`, VALUE),
-    ),
-  ]);
-  return [...lines, `a change for each of them: all have it after ${figure(performance.now() - started)} ms`];
+  const trials = [await trial(0)]; // from the first watcher on, the history is kept
+  for (let round = 0; round < WATCH_ROUNDS; round++) trials.push(await trial(1), await trial(watchers));
+  return [0, 1, watchers].map((count) => {
+    const own = trials.filter((trial) => trial.count === count);
+    const [rate, micros, heardMs] = (['rate', 'micros', 'heardMs'] as const).map((name) =>
+      figure(median(own.map((trial) => trial[name]))),
+    );
+    return `${count} watchers of other keys: ${rate} puts/s, ${micros} µs of the nodes for each; a change for each watcher takes ${heardMs} ms`;
+  });
 }
 
 async function expiry({ client }: ShardedStore, { seconds, keys }: Options): Promise<string[]> {
-  const dueAt = performance.now() + keys / 25 + seconds * 1_000; // time enough to write them
+  const dueAt = performance.now() + keys / 40 + seconds * 1_000; // time enough to write them
   const ttlOf = (i: number): number => Math.ceil(dueAt - performance.now()) + ((i * 7_919) % 1_000);
   await flood(
     (i) => i < keys,

@@ -4,7 +4,9 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { Builder } from 'flatbuffers';
 import { Pending } from '../../ts/kv/pending.js';
+import { BEHIND_ALL } from '../../ts/kv/range-index.js';
 import { NOBODY } from '../../ts/kv/requester.js';
+import { Stems } from '../../ts/kv/stems.js';
 import { Watchers } from '../../ts/kv/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
@@ -55,4 +57,27 @@ test('each watcher is woken at the first change that it wants, in whichever orde
       assert.equal(watchers.at(CHANGES).length, woken.filter((at) => at < 0).length);
     }),
   );
+});
+
+const mayHave = (stems: Stems, key: string): boolean =>
+  stems.mayHave(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
+
+test('stems rule out no key that a range has, whoever else has come and gone', () => {
+  const text = fc.string({ unit: fc.constantFrom('\0', '\x01', '\xfe', '\xff'), maxLength: 3 });
+  const range = fc.record({ first: text, end: text.map((end) => end || BEHIND_ALL), id: fc.nat() });
+  const keepsKey = fc.property(range, range, text, (stays, goes, key) => {
+    const stems = new Stems();
+    stems.add(goes);
+    stems.add(stays);
+    stems.delete(goes);
+    return mayHave(stems, key) || key < stays.first || key >= stays.end;
+  });
+  fc.assert(keepsKey, { numRuns: 10_000 });
+});
+
+test('keys between ten thousand prefixes need no search', () => {
+  const stems = new Stems();
+  const ids = Array.from({ length: 10_000 }, (_, id) => id);
+  for (const id of ids) stems.add({ first: `user/${id}/`, end: `user/${id}0`, id });
+  assert.ok(ids.filter((id) => mayHave(stems, `user/${id}:name`)).length < 10);
 });

@@ -1,6 +1,7 @@
 import { CHANGE, ChangeReader, type ChangeRequest } from '../proto/change-frames.js';
 import type { Pending } from './pending.js';
 import { BEHIND_ALL, type Ranged, RangeIndex } from './range-index.js';
+import { Stems } from './stems.js';
 
 /** A request that waits for a change. */
 export interface Watcher extends Ranged {
@@ -26,6 +27,7 @@ export class Watchers {
   /** By position. */
   readonly #parties = new Map<number, Party>();
   readonly #index = new RangeIndex<Watcher>();
+  readonly #stems = new Stems();
   #count = 0;
 
   get isEmpty(): boolean {
@@ -53,12 +55,14 @@ export class Watchers {
     this.#parties.set(position, party);
     party.members.add(watcher);
     this.#index.add(watcher);
+    this.#stems.add(watcher);
   }
 
   delete(watcher: Watcher): void {
     const { party } = watcher;
+    if (!party.members.delete(watcher)) return;
     this.#index.delete(watcher);
-    party.members.delete(watcher);
+    this.#stems.delete(watcher);
     if (party.members.size === 0 && this.#parties.get(party.position) === party) this.#parties.delete(party.position);
   }
 
@@ -76,7 +80,8 @@ export class Watchers {
       party = this.#meet(party, position);
       if (party.members.size === 0) continue;
       if (kind === CHANGE.split) for (const watcher of party.members) found.push(watcher);
-      else this.#index.find(body.toString('latin1', page.keyAt, page.valueAt), found);
+      else if (this.#stems.mayHave(body, page.keyAt, page.valueAt))
+        this.#index.find(body.toString('latin1', page.keyAt, page.valueAt), found);
       for (let watcher = found.pop(); watcher !== undefined; watcher = found.pop()) {
         if (watcher.party !== party || !wants(watcher, kind)) continue;
         this.delete(watcher);
