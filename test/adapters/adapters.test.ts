@@ -92,3 +92,14 @@ storesTest('unstorage: items, expiry, and the changes of others, in two shards',
   await Promise.all([here.dispose(), there.dispose()]);
   await store.put('still', 'open');
 });
+
+storesTest('a long call that is disconnected leaves no store open', async (open) => {
+  let opened = 0;
+  const adapter = new KeyvEraft(() => {
+    opened += 1;
+    return open();
+  });
+  const call = adapter.getMany(Array(1_000).fill('k'));
+  await Promise.all([assert.rejects(call, /is closed/), adapter.disconnect()]);
+  assert.equal(opened, 1);
+});

@@ -1,5 +1,6 @@
 // eraft/keyv: a storage adapter of Keyv 5. Keyv 6 takes those, too, and leaves namespaces to them if they have all of these methods.
 import { EventEmitter } from 'node:events';
+import type { KeyValue } from '../client/key-value.js';
 import { deleteAll, each, putFor } from './many.js';
 import { Connection, type Source } from './source.js';
 
@@ -27,46 +28,44 @@ export class KeyvEraft extends EventEmitter {
 
   /** The text that Keyv has made of the value. */
   async get<Value = string>(key: string): Promise<Value | undefined> {
-    const stored = this.#space() + key;
-    return (await (await this.#connection.open()).get(stored)) as Value | undefined;
+    return (await this.getMany<Value>([key]))[0];
   }
 
-  async getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
-    return await each(keys, (key) => this.get<Value>(key));
+  getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
+    return this.#each(keys, (kv, space, key) => kv.get(space + key) as Promise<Value | undefined>);
   }
 
   async has(key: string): Promise<boolean> {
-    const stored = this.#space() + key;
-    return (await this.#connection.open()).has(stored);
+    return (await this.hasMany([key])).every(Boolean);
   }
 
-  async hasMany(keys: string[]): Promise<boolean[]> {
-    return await each(keys, (key) => this.has(key));
+  hasMany(keys: string[]): Promise<boolean[]> {
+    return this.#each(keys, (kv, space, key) => kv.has(space + key));
   }
 
   /** @param ttl - milliseconds */
-  async set(key: string, value: string, ttl?: number): Promise<boolean> {
-    const stored = this.#space() + key;
-    await putFor(await this.#connection.open(), stored, value, ttl);
+  async set(key: string, value: string, ttl = 0): Promise<boolean> {
+    await this.setMany([{ key, value, ttl }]);
     return true;
   }
 
   async setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<void> {
+    await this.#each(entries, (kv, space, { key, value, ttl }) => putFor(kv, space + key, value, ttl));
     // Keyv hands these flags to its caller, though its type for adapters has none.
-    return (await each(entries, ({ key, value, ttl }) => this.set(key, value, ttl))) as never;
+    return entries.map(() => true) as never;
   }
 
   /** @returns whether it was there */
-  async delete(key: string): Promise<boolean> {
-    const stored = this.#space() + key;
-    return (
-      await (await this.#connection.open()).transact([{ delete: stored }], { when: [{ key: stored, exists: true }] })
-    ).ok;
+  delete(key: string): Promise<boolean> {
+    return this.deleteMany([key]);
   }
 
   /** @returns whether all were there */
   async deleteMany(keys: string[]): Promise<boolean> {
-    return (await each(keys, (key) => this.delete(key))).every(Boolean);
+    const results = await this.#each(keys, (kv, space, key) =>
+      kv.transact([{ delete: space + key }], { when: [{ key: space + key, exists: true }] }),
+    );
+    return results.every(({ ok }) => ok);
   }
 
   /** All of its namespace. */
@@ -83,6 +82,16 @@ export class KeyvEraft extends EventEmitter {
 
   async disconnect(): Promise<void> {
     await this.#connection.close();
+  }
+
+  /** All on one store: a call that `disconnect` interrupts must not open another. */
+  async #each<T, R>(
+    items: T[],
+    call: (kv: KeyValue<string, string>, space: string, item: T) => Promise<R>,
+  ): Promise<R[]> {
+    const space = this.#space();
+    const kv = await this.#connection.open();
+    return await each(items, (item) => call(kv, space, item));
   }
 
   /** Keyv may or may not put its namespace into keys. No namespace begins another one here, also if it has a colon. */

@@ -60,10 +60,19 @@ export class Rows extends LinkedKeyValue {
   /** @throws EraftError ERAFT_SNAPSHOT_LOST: a newer snapshot has taken its place */
   async *chunks({ id, bytes }: Head): AsyncGenerator<Uint8Array> {
     let [count, found] = [0, 0];
-    for await (const { key, value } of this.scan({ prefix: keyOf('c', id), snapshot: true, ...LOCAL })) {
-      if (!keyOf('c', id, count++).equals(key)) break;
-      found += value.length;
-      yield value;
+    // A slow reader loses its view. Chunks never change, so it goes on in another one.
+    for (let first = -1; first < count && found < bytes; ) {
+      first = count;
+      try {
+        const rest = { gte: keyOf('c', id, first), lt: keyOf('c', id + 1) };
+        for await (const { key, value } of this.scan({ ...rest, snapshot: true, ...LOCAL })) {
+          if (!keyOf('c', id, count).equals(key)) break;
+          [count, found] = [count + 1, found + value.length];
+          yield value;
+        }
+      } catch (error) {
+        if (!EraftError.is(error) || error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
+      }
     }
     if (found !== bytes) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'a newer snapshot has replaced this one');
   }

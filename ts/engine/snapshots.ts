@@ -117,12 +117,16 @@ export class Snapshots {
     pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
+    let failed: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
     for await (const chunk of this.#unstalled(chunksOf(pieces, this.#o.chunkBytes))) {
+      if (failed !== undefined) await failed;
       const n = count++;
       bytes += chunk.length;
       const write = Promise.resolve(writes.at(-CHUNKS_SENT_MAX)).then(() => this.#rows.putChunk(id, n, chunk));
-      write.catch(() => undefined); // it is awaited later
+      write.catch(() => {
+        failed ??= write;
+      });
       writes.push(write);
       if (writes.length > CHUNKS_HELD_MAX) await writes.shift();
       await new Promise<void>((resolve) => this.#o.clock.endOfTurn(resolve)); // heartbeats go on
