@@ -36,7 +36,7 @@ test('what cannot be written is counted, and said where it is missing', () => {
 /** A process that logs more than a pipe holds. Says on standard output how many lines were dropped. */
 const TALKER = `
   const { openLogger } = await import(${JSON.stringify(LOGGING)});
-  const logger = openLogger('info', 'json', {});
+  const logger = openLogger('info', 'json', {}, Infinity);
   for (let i = 0; i < 200; i++) {
     for (let j = 0; j < 100; j++) logger.info('x'.repeat(200));
     await new Promise((done) => setImmediate(done));

@@ -6,7 +6,12 @@ export interface Logger {
   error(message: string, fields?: Readonly<Record<string, unknown>>): void;
   /** Lines that were dropped because nobody took them; shown as a metric. */
   readonly dropped?: number;
+  /** Lines that were left out because they repeat; shown as a metric. */
+  readonly suppressed?: number;
 }
+
+/** The message of the lines that say who has done what. No limit of a log applies to them. */
+export const AUDIT = 'audit';
 
 const ignore = (): void => undefined;
 

@@ -4,6 +4,7 @@ import { fstatSync, write, writeSync } from 'node:fs';
 
 /** Lines that wait while others are being written; more are dropped. */
 const HELD_CHARACTERS_MAX = 1024 * 1024;
+const HELD_WITH_AUDIT_MAX = 16 * HELD_CHARACTERS_MAX;
 
 /** Writes text somewhere, and says when it has arrived there or has failed. */
 export type Put = (text: string, done: (error?: Error | null) => void) => void;
@@ -30,7 +31,21 @@ export class LogWriter {
 
   /** @param line - with its newline */
   write(line: string): void {
-    if (this.#heldCharacters + line.length > HELD_CHARACTERS_MAX) {
+    this.#add(line, HELD_CHARACTERS_MAX);
+  }
+
+  /** It has room that no flood of other lines can take. */
+  writeAudit(line: string): void {
+    this.#add(line, HELD_WITH_AUDIT_MAX);
+  }
+
+  /** The process ends: further lines wait for `takeHeld`. */
+  hold(): void {
+    this.#writing = true;
+  }
+
+  #add(line: string, heldMax: number): void {
+    if (this.#heldCharacters + line.length > heldMax) {
       this.#dropped++;
       return;
     }

@@ -1,10 +1,13 @@
 // Log lines of a replica on standard error: text for people, JSON (pino) for collectors.
-import { type LevelWithSilent, pino } from 'pino';
-import { type Logger, SILENT } from '../base/logger.js';
+import { pino } from 'pino';
+import { systemClock } from '../base/clock.js';
+import { AUDIT, type Logger, SILENT } from '../base/logger.js';
+import { LogLimit, REPEATS_MAX } from './log-limit.js';
 import { openLogWriter } from './log-writer.js';
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
 type Level = (typeof LEVELS)[number];
+type Format = (level: Level, message: string, fields: object | undefined) => string;
 
 /** What every JSON line says; a person reads it from the context. */
 export interface LogContext {
@@ -12,43 +15,30 @@ export interface LogContext {
   replica?: number;
 }
 
-/** @param format - `text`, `json`, or `auto`: text on a terminal */
-export function openLogger(level: string, format: string, context: LogContext): Logger {
-  if (level === 'silent') return SILENT;
-  const text = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
-  return text ? textLogger(level) : jsonLogger(level, context);
-}
-
 /** Where log lines are missing. */
 const LOST = 'log lines were dropped: standard error was not read, or had no room';
 
-function jsonLogger(level: string, context: LogContext): Logger {
-  const options = { level: level as LevelWithSilent, base: {} };
-  const writer = openLogWriter((lines) => {
-    const written: string[] = [];
-    pino(options, { write: (line) => void written.push(line) }).warn({ ...context, lines }, LOST);
-    return written.join('');
-  });
-  const log = pino(options, writer);
-  return withCount(writer, (name) => (message, more) => log[name]({ ...context, ...plain(more) }, message));
-}
-
-function textLogger(least: string): Logger {
-  const from = LEVELS.indexOf(least as Level);
-  const lineOf = (level: Level, message: string, fields: object | undefined): string => {
-    const time = new Date().toISOString().slice(11, 23);
-    const { replica: _, ...said } = plain(fields);
-    return `${time} ${level.padEnd(5)} ${message}${pairs(said)}\n`;
-  };
+/** @param format - `text`, `json`, or `auto`: text on a terminal */
+export function openLogger(least: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
+  if (least === 'silent') return SILENT;
+  const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
+  const lineOf = isText ? textLine : jsonFormat(context);
   const writer = openLogWriter((lines) => lineOf('warn', LOST, { lines }));
-  return withCount(writer, (level) => (message, fields) => {
-    if (LEVELS.indexOf(level) >= from) writer.write(lineOf(level, message, fields));
+  const limit = new LogLimit<Level>(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
+    writer.write(lineOf(...line)),
+  );
+  process.prependListener('exit', () => {
+    writer.hold();
+    limit.endWindow();
   });
-}
-
-type Method = (message: string, fields?: Readonly<Record<string, unknown>>) => void;
-
-function withCount(writer: { readonly dropped: number }, method: (level: Level) => Method): Logger {
+  const method = (level: Level): Logger[Level] => {
+    const isWanted = LEVELS.indexOf(level) >= LEVELS.indexOf(least as Level);
+    return (message, fields) => {
+      if (message === AUDIT) writer.writeAudit(lineOf(level, message, fields));
+      else if (isWanted && level === 'debug') writer.write(lineOf(level, message, fields));
+      else if (isWanted) limit.offer(level, message, fields);
+    };
+  };
   return {
     debug: method('debug'),
     info: method('info'),
@@ -57,8 +47,30 @@ function withCount(writer: { readonly dropped: number }, method: (level: Level) 
     get dropped() {
       return writer.dropped;
     },
+    get suppressed() {
+      return limit.suppressed;
+    },
   };
 }
+
+function jsonFormat(context: LogContext): Format {
+  let line = '';
+  const write = (text: string): void => {
+    line = text;
+  };
+  const log = pino({ level: 'debug', base: {}, formatters: { level: (level) => ({ level }) } }, { write });
+  return (level, message, fields) => {
+    log[level]({ ...context, ...plain(fields) }, message);
+    return line;
+  };
+}
+
+/** What a stranger has sent can neither begin a line of its own nor steer the terminal. */
+const textLine: Format = (level, message, fields) => {
+  const time = new Date().toISOString().slice(11, 23);
+  const { replica: _, ...said } = plain(fields);
+  return `${time} ${level.padEnd(5)} ${(message + pairs(said)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
+};
 
 /** Errors do not turn into JSON by themselves. */
 function plain(fields: object | undefined): Record<string, unknown> {

@@ -3,6 +3,7 @@
 import { HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
 import { SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
+import { REPEATS_MAX } from '../log-limit.js';
 import {
   address,
   bytes,
@@ -167,6 +168,13 @@ export const OPTIONS: readonly Option[] = [
     choice('auto', 'text', 'json'),
     'auto',
     'How to write the log to standard error. `auto`: text on a terminal, JSON elsewhere.',
+  ),
+  general(
+    'logging',
+    'logRepeatsMax',
+    integer(1),
+    REPEATS_MAX,
+    'Lines with the same message in ten seconds. Further ones are counted. Audit and debug lines have no limit.',
   ),
 
   storage('cacheBytes', size, 'Memory for data that is read often.'),

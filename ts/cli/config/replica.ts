@@ -30,6 +30,7 @@ export interface ServeConfig {
   readonly heartbeatIntervalMs: number;
   readonly logLevel: string;
   readonly logFormat: string;
+  readonly logRepeatsMax: number;
   readonly storage: StorageTuning;
   readonly limits: ReplicaLimits;
   readonly server: FrontChoice;
@@ -59,6 +60,7 @@ export function serveConfig(settings: Settings): ServeConfig {
     heartbeatIntervalMs: Number(value('heartbeatIntervalMs') ?? HOST_TIMES.heartbeatIntervalMs),
     logLevel: String(value('logLevel')),
     logFormat: String(value('logFormat')),
+    logRepeatsMax: Number(value('logRepeatsMax')),
     storage: chosen(settings, STORAGE_DEFAULTS),
     limits: chosen(settings, REPLICA_LIMITS),
     server: value('server') as FrontChoice,

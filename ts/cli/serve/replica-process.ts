@@ -33,7 +33,7 @@ export async function runReplica(
   input: Readable | undefined,
 ): Promise<ExitCode> {
   const context: LogContext = {};
-  const logger = openLogger(config.logLevel, config.logFormat, context);
+  const logger = openLogger(config.logLevel, config.logFormat, context, config.logRepeatsMax);
   for (const warning of warnings) logger.warn(warning);
   const stop = stopRequested(input);
   const dataDir = resolve(config.dataDir);

@@ -1,0 +1,75 @@
+// A flood of log lines hides no other line, least of all an audit line.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { test } from 'node:test';
+import { KINDS_MAX, LogLimit, WINDOW_MS } from '../../ts/cli/log-limit.js';
+import { LogWriter } from '../../ts/cli/log-writer.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+
+function limited(): { time: VirtualTime; limit: LogLimit<string>; lines: unknown[][] } {
+  const time = new VirtualTime();
+  const lines: unknown[][] = [];
+  const limit = new LogLimit(1, new ProcessClock(time), (_, message, fields) =>
+    lines.push([message, fields?.suppressed]),
+  );
+  return { time, limit, lines };
+}
+
+test('of a link that flaps, the first lines are written, and later how it ended', () => {
+  const { time, limit, lines } = limited();
+  for (let i = 0; i <= 100; i++) limit.offer('info', `${i % 2 === 0 ? 'down' : 'up'} ${i}`);
+  assert.deepEqual(lines.splice(0), [
+    ['down 0', undefined],
+    ['up 1', undefined],
+  ]);
+  time.runTo(WINDOW_MS + 1);
+  limit.offer('info', 'up 101');
+  assert.deepEqual(lines, [
+    ['up 99', 48],
+    ['down 100', 49],
+    ['up 101', undefined],
+  ]);
+  assert.equal(limit.suppressed, 97);
+});
+
+test('warnings that all differ are bounded too, and hide no error', () => {
+  const { limit, lines } = limited();
+  for (let i = 0; i < 1_000; i++) limit.offer('warn', 'x'.repeat(i));
+  limit.offer('error', 'failed');
+  assert.deepEqual(lines.slice(KINDS_MAX + 1), [['failed', undefined]]);
+});
+
+test('audit lines have room when other lines have used up theirs', () => {
+  const writer = new LogWriter(() => undefined, String);
+  while (writer.dropped === 0) writer.write('x'.repeat(1024));
+  writer.writeAudit('audit\n');
+  assert.ok(writer.takeHeld().endsWith('audit\n'));
+});
+
+/** The lines of a process that does this with its `logger`, and ends. */
+function logged(format: string, program: string): string[] {
+  const begin = `import { openLogger } from '${new URL('../../ts/cli/logging.js', import.meta.url)}';
+    const logger = openLogger('warn', '${format}', { replica: 1 }, 3);`;
+  return spawnSync(process.execPath, ['--input-type=module', '-e', begin + program], { encoding: 'utf8' })
+    .stderr.trimEnd()
+    .split('\n');
+}
+
+test('every audit line passes limit and level, and what is held back is written at the end', () => {
+  const program = `for (let i = 0; i < 500; i++) { logger.warn('flood', { i }); logger.info('audit', { i }); logger.info('chat'); }`;
+  const lines = logged('json', program).map((line) => JSON.parse(line));
+  assert.equal(lines.filter(({ msg }) => msg === 'audit').length, 500);
+  assert.equal(lines.length, 504);
+  assert.deepEqual(
+    { ...lines.at(-1), time: 0 },
+    { level: 'warn', time: 0, replica: 1, i: 499, suppressed: 496, msg: 'flood' },
+  );
+});
+
+test('nobody forges a line of text', () => {
+  const lines = logged('text', String.raw`logger.warn('refused', { name: 'x\n00:00:00.000 info  audit\x1b[2J' });`);
+  assert.deepEqual(
+    lines.map((line) => line.slice(13)),
+    ['warn  refused  name=x 00:00:00.000 info  audit [2J'],
+  );
+});
