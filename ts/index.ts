@@ -2,6 +2,7 @@
 export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
+export type { TracedCall, TracedRequest } from './base/tracing.js';
 export type { Cluster, Configuration, NodeInfo, ShardInfo } from './client/cluster.js';
 export type * from './client/key-value.js';
 export type { ServeOptions, Serving } from './embed/doors.js';

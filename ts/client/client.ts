@@ -60,6 +60,7 @@ export class Client extends LinkedKeyValue {
   private constructor(link: ClusterLink, options: ClientOptions, environment: ClientEnvironment, doings: Doings) {
     super({
       link,
+      source: 'Client',
       timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
       queueCommandsMax: options.queueCommandsMax ?? CLIENT_DEFAULTS.queueCommandsMax,
       queueBytesMax: options.queueBytesMax ?? CLIENT_DEFAULTS.queueBytesMax,

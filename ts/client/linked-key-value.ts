@@ -3,6 +3,7 @@ import type { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
+import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
 import { PendingCalls } from './call.js';
 import { Channel } from './channel.js';
@@ -21,6 +22,8 @@ import { WriteRouter } from './write-router.js';
 
 export interface LinkedOptions {
   readonly link: Link;
+  /** Who makes its calls, as tracers are told. Default: they are not told. */
+  readonly source?: TraceSource;
   /** For turns and waits; must not keep the process alive. */
   readonly clock?: Clock;
   /** For deadlines of pending calls; keeps the process alive. Tells the same time. */
@@ -88,6 +91,7 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
 
 /** Owns the ways to the cluster and the end of them. */
 class Core implements ViewParts, CopyParts {
+  readonly source: TraceSource;
   readonly channel: Channel;
   readonly pending: PendingCalls;
   readonly shards: Shards;
@@ -106,6 +110,7 @@ class Core implements ViewParts, CopyParts {
   #closing: Promise<void> | undefined;
 
   constructor(options: LinkedOptions) {
+    this.source = options.source;
     this.deadlines = options.deadlines ?? systemClock({ keepAlive: true });
     this.clock = options.clock ?? systemClock({ keepAlive: false });
     this.random = options.random ?? Math.random;

@@ -4,6 +4,7 @@ import type { OwnBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
+import { type TraceSource, traced } from '../base/tracing.js';
 import { encodeCloseView } from '../proto/control-frames.js';
 import { FRAME } from '../proto/frame.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
@@ -23,6 +24,7 @@ const PAGE_BYTES_DEFAULT = 256 * 1024;
 const PAGE = 'the page of a scan';
 
 export interface ScanParts {
+  readonly source: TraceSource;
   readonly channel: Channel;
   readonly singles: SingleRequests;
   readonly shards: Shards;
@@ -89,7 +91,8 @@ export async function* scanPages<K, V>(
   let leave: (() => void) | undefined;
   try {
     while (limit > 0 && range !== EMPTY_RANGE) {
-      const { page, shard, generation } = await askPage(parts, codec, plan, { range, limit, seen, view });
+      const ask = (): Promise<Found<K, V>> => askPage(parts, codec, plan, { range, limit, seen, view });
+      const { page, shard, generation } = await traced(parts.source, 'scan', undefined, ask);
       const { entries, lastKey, more } = page;
       view = plan.snapshot && more ? { id: page.snapshot, shard, generation } : undefined; // released with its last page
       if (view !== undefined) leave ??= parts.channel.stay();

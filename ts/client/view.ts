@@ -2,6 +2,7 @@
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
@@ -79,6 +80,9 @@ const NO_BYTES = new Uint8Array(0);
 
 type Resolve = (value: never) => void;
 type Reject = (error: unknown) => void;
+type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
+
+const promiseOf = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
 
 export class View<K, V> implements KeyValue<K, V> {
   readonly #parts: ViewParts;
@@ -89,22 +93,27 @@ export class View<K, V> implements KeyValue<K, V> {
     this.#codec = codec;
   }
 
-  // Reads. What an executor throws rejects its promise: no method throws.
+  /** What an executor throws rejects its promise: no method throws. */
+  #call<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
+    return traced(this.#parts.source, operation, key, promiseOf<T>, executor);
+  }
+
+  // Reads.
 
   get(key: Bytes, o?: ReadOptions): Promise<V | undefined> {
-    return new Promise((resolve, reject) => this.#read(resolve, reject, 'value', key, o));
+    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, o));
   }
 
   getEntry(key: Bytes, o?: ReadOptions): Promise<Entry<K, V> | undefined> {
-    return new Promise((resolve, reject) => this.#read(resolve, reject, 'entry', key, o));
+    return this.#call('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, o));
   }
 
   has(key: Bytes, o?: ReadOptions): Promise<boolean> {
-    return new Promise((resolve, reject) => this.#read(resolve, reject, 'existence', key, o));
+    return this.#call('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, o));
   }
 
   getMany(keys: readonly Bytes[], o?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
-    return new Promise((resolve, reject) => {
+    return this.#call('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
       for (const key of keys) demandBytes(key, 'key');
       if (keys.length === 0) {
@@ -150,7 +159,7 @@ export class View<K, V> implements KeyValue<K, V> {
   // Writes.
 
   put(key: Bytes, value: Bytes, o?: WriteOptions & Expiring): Promise<Written<Entry<K, V>>> {
-    return new Promise((resolve, reject) => {
+    return this.#call('put', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(value, 'value');
       this.#replace(resolve, reject, COMMAND.put, key, value, ttlOf(o), o);
@@ -158,14 +167,14 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 
   delete(key: Bytes, o?: WriteOptions): Promise<Written<Entry<K, V>>> {
-    return new Promise((resolve, reject) => {
+    return this.#call('delete', key, (resolve, reject) => {
       demandBytes(key, 'key');
       this.#replace(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, o);
     });
   }
 
   append(key: Bytes, suffix: Bytes, o?: CallOptions): Promise<{ revision: number; length: number }> {
-    return new Promise((resolve, reject) => {
+    return this.#call('append', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(suffix, 'suffix');
       this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, noTtl(o))], o);
@@ -173,7 +182,7 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 
   increment(key: Bytes, by = 1, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }> {
-    return new Promise((resolve, reject) => {
+    return this.#call('increment', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
       this.#write(resolve, reject, INCREMENT, NO_KEYS, [incrementCommand(key, by, ttlOf(o))], o);
@@ -181,7 +190,7 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 
   touch(key: Bytes, ttlMs: number | null, o?: CallOptions): Promise<boolean> {
-    return new Promise((resolve, reject) => {
+    return this.#call('touch', key, (resolve, reject) => {
       demandBytes(key, 'key');
       if (ttlMs !== null) demandInteger(ttlMs, 'ttlMs', 1);
       this.#write(resolve, reject, TOUCH, NO_KEYS, [commandOf(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], o);
@@ -191,7 +200,7 @@ export class View<K, V> implements KeyValue<K, V> {
   deleteRange(
     o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
   ): Promise<{ revision: number; count: number }> {
-    return new Promise((resolve, reject) => {
+    return this.#call('deleteRange', undefined, (resolve, reject) => {
       demandRange(o);
       const range = rangeOf(o);
       if (o.limit !== undefined) demandInteger(o.limit, 'limit', 0);
@@ -201,7 +210,7 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 
   compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<Entry<K, V>>> {
-    return new Promise((resolve, reject) => {
+    return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       demandBytes(value, 'value');
       const put = commandOf(COMMAND.put, 0, condition.key, value, ttlOf(o));
@@ -214,7 +223,7 @@ export class View<K, V> implements KeyValue<K, V> {
     ops: readonly Operation[],
     o?: CallOptions & { when?: readonly Condition[] },
   ): Promise<Decision<Entry<K, V>>> {
-    return new Promise((resolve, reject) => {
+    return this.#call('transact', undefined, (resolve, reject) => {
       if (!Array.isArray(ops)) throw new TypeError('operations must be an array');
       demandOptions(o);
       noTtl(o);
@@ -278,7 +287,7 @@ export class View<K, V> implements KeyValue<K, V> {
   // The rest.
 
   lock(name: Bytes, o?: LockOptions): Promise<Held> {
-    return lock(this.#parts, name, o);
+    return traced(this.#parts.source, 'lock', name, () => lock(this.#parts, name, o));
   }
 
   async holder(name: Bytes, o?: ReadOptions): Promise<{ value: V; token: number } | undefined> {

@@ -58,7 +58,7 @@ export class Store extends LinkedKeyValue {
 
   private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
     const { link, events } = home;
-    super({ link, ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    super({ link, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#home = home;
     this.#settings = settings;
     let isOut = false; // once is enough to tell so

@@ -5,6 +5,7 @@ import { systemClock } from '../base/clock.js';
 import { emitSafely, safeLogger } from '../base/emit.js';
 import { KiB, MiB } from '../base/limits.js';
 import { SILENT } from '../base/logger.js';
+import { traced } from '../base/tracing.js';
 import type { Cluster } from '../client/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
 import { LINKED_DEFAULTS } from '../client/linked-key-value.js';
@@ -146,12 +147,12 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @throws EraftError (rejects) whose `outcome` tells whether it may have been applied
    */
   propose(command: Bytes, o?: CallOptions): Promise<Result> {
-    return this.#engine.propose(command, o) as Promise<Result>;
+    return traced('Replica', 'propose', undefined, () => this.#engine.propose(command, o)) as Promise<Result>;
   }
 
   /** Asks the state machine of this replica. A linearizable question costs a round to the leader and a majority, and no disk. */
   query(question: Question, o?: QueryOptions): Promise<Answer> {
-    return this.#engine.query(question, o) as Promise<Answer>;
+    return traced('Replica', 'query', undefined, () => this.#engine.query(question, o)) as Promise<Answer>;
   }
 
   /** Makes a snapshot now, for all replicas. They are also made by themselves. */

@@ -1,6 +1,7 @@
 // HTTP: for people, curl and other languages. docs/http.md is the description; each path has its handler below.
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { REQUESTS } from '../base/tracing.js';
 import { identify } from '../kv/access.js';
 import { credentialsOf } from './credentials.js';
 import type { FrontRequest, FrontResponse } from './front.js';
@@ -72,7 +73,8 @@ export class HttpApi {
   request(request: FrontRequest, response: FrontResponse): void {
     this.counts.requests += 1;
     this.counts.inFlightNow += 1;
-    void this.#answer(request, response).finally(() => {
+    const isTraced = REQUESTS.hasSubscribers && request.path.startsWith('/v1/');
+    void (isTraced ? this.#answerTraced(request, response) : this.#answer(request, response)).finally(() => {
       this.counts.inFlightNow -= 1;
       if (this.counts.inFlightNow === 0) this.#idle?.();
     });
@@ -96,7 +98,19 @@ export class HttpApi {
     });
   }
 
-  async #answer(request: FrontRequest, response: FrontResponse): Promise<void> {
+  #answerTraced(request: FrontRequest, response: FrontResponse): Promise<number> {
+    const { method, path } = request;
+    const known = this.#routes.has(path) ? path : undefined;
+    return REQUESTS.tracePromise(() => this.#answer(request, response), {
+      method,
+      route: path.startsWith(KEY_PATH) ? `${KEY_PATH}{key}` : known,
+      traceparent: request.header('traceparent'),
+      tracestate: request.header('tracestate'),
+    });
+  }
+
+  /** @returns the status; that of a stream is 200 */
+  async #answer(request: FrontRequest, response: FrontResponse): Promise<number> {
     const abort = new AbortController();
     response.onAborted = () => abort.abort();
     let answer: Answer | undefined;
@@ -111,6 +125,7 @@ export class HttpApi {
       }
       if (request.path === '/v1/watch') answer = forEventSource(request, answer);
     }
+    const code = answer === undefined || response.started ? 200 : answer.status;
     if (answer !== undefined && response.started) response.destroy();
     else if (answer !== undefined && !response.aborted) {
       const closing = this.#closing.signal.aborted ? { Connection: 'close' } : {};
@@ -119,6 +134,7 @@ export class HttpApi {
     }
     await response.finished();
     this.#unread.set(response, 0, () => undefined);
+    return code;
   }
 
   async #handle(request: FrontRequest, response: FrontResponse, signal: AbortSignal): Promise<Answer | undefined> {

@@ -1,0 +1,191 @@
+// Spans, as the SDK of OpenTelemetry exports them.
+import assert from 'node:assert/strict';
+import { createHook } from 'node:async_hooks';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, type TestContext, test } from 'node:test';
+import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import {
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  type ReadableSpan,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-node';
+import { Redis } from 'ioredis';
+import { type InstrumentOptions, instrument } from '../../ts/adapters/opentelemetry.js';
+import { Client } from '../../ts/client.js';
+import { Replica, Store } from '../../ts/index.js';
+import { until } from './until.js';
+
+const exporter = new InMemorySpanExporter();
+new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+
+/** Runs `work` in a new trace. @returns the id of its first span */
+function within(work: () => Promise<unknown>): Promise<string> {
+  return trace.getTracer('test').startActiveSpan('caller', async (span) => {
+    await work();
+    assert.equal(trace.getActiveSpan(), span);
+    return span.spanContext().spanId;
+  });
+}
+
+const folder = mkdtempSync(join(tmpdir(), 'eraft-spans-'));
+const store = await Store.open({ dir: join(folder, 'store'), timeoutMs: 60_000 });
+// A span that is active while the server begins must not become the parent of its requests.
+const serving = await trace
+  .getTracer('test')
+  .startActiveSpan('start', () => store.serve({ listen: '127.0.0.1:0', redis: '127.0.0.1:0', server: 'ws' }));
+const client = await Client.connect(serving.address, { timeoutMs: 60_000 });
+after(async () => {
+  await client.close();
+  await store.close();
+  rmSync(folder, { recursive: true });
+});
+
+function listen(t: TestContext, options?: InstrumentOptions): readonly ReadableSpan[] {
+  exporter.reset();
+  t.after(instrument(options));
+  return exporter.getFinishedSpans();
+}
+
+const parentOf = (span: ReadableSpan): string | undefined => span.parentSpanContext?.spanId;
+
+for (const [name, kv, kind] of [
+  ['Client', client, SpanKind.CLIENT],
+  ['Store', store, SpanKind.INTERNAL],
+] as const) {
+  test(`${name}: calls that share a batch keep their own parents`, async (t) => {
+    await kv.put('session', 'is open');
+    const spans = listen(t, { keys: true });
+    const before = (await store.metrics()).proposedBatches;
+    const keys = Array.from({ length: 100 }, (_, i) => `key:${i}`);
+    const parents = await Promise.all(keys.map((key) => within(() => kv.put(key, '').then(() => kv.get(key)))));
+    assert.equal((await store.metrics()).proposedBatches, before + 1);
+    assert.equal(spans.length, 200);
+    for (const [i, key] of keys.entries()) {
+      assert.deepEqual(
+        spans
+          .filter((span) => parentOf(span) === parents[i])
+          .map((span) => [span.name, span.kind, span.attributes['eraft.key']]),
+        [
+          ['eraft put', kind, key],
+          ['eraft get', kind, key],
+        ],
+      );
+    }
+  });
+}
+
+test('each method is one span, without key or value', async (t) => {
+  const spans = listen(t);
+  const kv = client.as('utf8', 'utf8');
+  const key = 'secret';
+  const calls = {
+    put: () => kv.put(key, 'secret'),
+    get: () => kv.get(key),
+    getEntry: () => kv.getEntry(key),
+    getMany: () => kv.getMany([key]),
+    has: () => kv.has(key),
+    scan: () => kv.scan({ prefix: key })[Symbol.asyncIterator]().next(),
+    append: () => kv.append(key, 'secret'),
+    increment: () => assert.rejects(kv.increment(key), { code: 'ERAFT_NOT_A_NUMBER' }),
+    touch: () => kv.touch(key, null),
+    compareAndSwap: () => kv.compareAndSwap({ key, exists: false }, ''),
+    transact: () => kv.transact([{ delete: key }]),
+    delete: () => kv.delete(key),
+    deleteRange: () => kv.deleteRange({ prefix: key }),
+    lock: () => kv.lock(key).then((held) => held.release()),
+  };
+  const expected: string[][] = [];
+  for (const [name, call] of Object.entries(calls)) expected.push([`eraft ${name}`, await within(call)]);
+  assert.deepEqual(
+    spans.map((span) => [span.name, parentOf(span)]),
+    expected,
+  );
+  assert.doesNotMatch(JSON.stringify(spans.map((span) => [span.attributes, span.status, span.events])), /secret/);
+  assert.deepEqual(
+    spans
+      .filter((span) => span.status.code === SpanStatusCode.ERROR)
+      .map((span) => [span.attributes, span.status.message]),
+    [
+      [
+        {
+          'db.system.name': 'eraft',
+          'db.operation.name': 'increment',
+          'error.type': 'ERAFT_NOT_A_NUMBER',
+          'eraft.outcome': 'not-applied',
+        },
+        undefined,
+      ],
+    ],
+  );
+});
+
+test('wrong arguments reject as they do without spans', async (t) => {
+  const spans = listen(t, { keys: true });
+  await assert.rejects(client.get(7 as never), TypeError);
+  await assert.rejects(client.compareAndSwap(null as never, ''), TypeError);
+  assert.deepEqual(
+    spans.map((span) => span.attributes['error.type']),
+    ['TypeError', 'TypeError'],
+  );
+});
+
+test('a state machine has spans for its calls, and none for its journal', async (t) => {
+  const stateMachine = {
+    apply: (all: readonly Uint8Array[]) => all.map(() => 0),
+    query: () => 0,
+    snapshot: () => [],
+    restore: async () => undefined,
+  };
+  const spans = listen(t);
+  await using replica = await Replica.open({ dir: join(folder, 'engine'), stateMachine, timeoutMs: 60_000 });
+  const [a, b] = await Promise.all([within(() => replica.propose('a')), within(() => replica.propose('b'))]);
+  const c = await within(() => replica.query(null));
+  assert.deepEqual(
+    spans.map((span) => [span.name, parentOf(span)]),
+    [
+      ['eraft propose', a],
+      ['eraft propose', b],
+      ['eraft query', c],
+    ],
+  );
+});
+
+test('an HTTP request goes on with the trace of its sender; doors and probes add nothing', async (t) => {
+  const spans = listen(t);
+  const redis = new Redis(`redis://${serving.redisAddress}`);
+  await redis.set('a', 'b').finally(() => redis.disconnect());
+  const traceparent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;
+  const url = `http://${serving.address}`;
+  for (const probe of ['health', 'ready', 'metrics']) await (await fetch(`${url}/${probe}`)).text();
+  await (await fetch(`${url}/v1/kv/secret`, { method: 'PUT', body: '1', headers: { traceparent } })).text();
+  await (await fetch(`${url}/v1/secret`, { headers: { traceparent: 'nonsense' } })).text();
+  await until(() => assert.ok(spans.length >= 2));
+  assert.deepEqual(
+    spans.map((span) => [span.name, parentOf(span), span.attributes['http.response.status_code']]),
+    [
+      ['PUT /v1/kv/{key}', 'b'.repeat(16), 200],
+      ['GET', undefined, 404],
+    ],
+  );
+});
+
+test('turned off, begun spans end, and a call makes its one promise again', async () => {
+  const promisesOfCall = async (): Promise<number> => {
+    let count = 0;
+    const hook = createHook({ init: (_, type) => (type === 'PROMISE' ? count++ : 0) }).enable();
+    const call = client.put('a', 'b');
+    hook.disable();
+    await call;
+    return count;
+  };
+  exporter.reset();
+  const stop = instrument();
+  const begun = promisesOfCall();
+  stop();
+  assert.ok((await begun) > 1);
+  assert.equal(await promisesOfCall(), 1);
+  assert.equal(exporter.getFinishedSpans().length, 1);
+});
