@@ -4,6 +4,7 @@
 // packages, native build, TypeScript. Whatever is up to date is skipped.
 
 import { Progress } from './bootstrap/progress.mjs';
+import { unpackPrometheus } from './bootstrap/prometheus.mjs';
 import { describeGaps, findGaps, installPackages } from './bootstrap/requirements.mjs';
 import { CommandFailed, handOverSignals } from './bootstrap/run.mjs';
 import {
@@ -43,13 +44,13 @@ const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|
 class MachineLacks extends Error {}
 
 async function demandMachine(needs, progress) {
-  let gaps = await findGaps(needs);
-  try {
-    if (gaps.length > 0 && (await installPackages(gaps, progress))) gaps = await findGaps(needs);
-  } catch (error) {
+  const note = (error) => {
     if (!(error instanceof CommandFailed)) throw error;
     progress.line(`${error.output.trimEnd()}\n  note  ${error.message}`); // what is missing is told below all the same
-  }
+  };
+  if (needs.tests) await unpackPrometheus(progress).catch(note);
+  let gaps = await findGaps(needs);
+  if (gaps.length > 0 && (await installPackages(gaps, progress).catch(note))) gaps = await findGaps(needs);
   if (gaps.length > 0) throw new MachineLacks(describeGaps(gaps));
 }
 

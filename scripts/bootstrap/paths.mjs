@@ -14,6 +14,9 @@ const cache = process.env.XDG_CACHE_HOME || join(homedir(), '.cache');
 /** The cargo target folder. Outside of the clone: RocksDB takes minutes to compile, once per machine. */
 export const TARGET = process.env.ERAFT_TARGET_DIR || join(cache, 'eraft/target');
 
+/** Programs that tests need, and that are not installed on the machine. */
+export const PROGRAMS = join(cache, 'eraft/programs');
+
 /** RocksDB as rocksdb.mjs compiles it: a folder for each version of its crate, and of the way it is compiled. */
 export const ROCKSDB = join(TARGET, 'rocksdb', rocksdbVersion());
 export const ROCKSDB_LIBRARY = join(ROCKSDB, 'librocksdb.a');

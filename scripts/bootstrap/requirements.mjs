@@ -2,6 +2,7 @@
 import { existsSync, mkdirSync, readdirSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { cargoEnvironment, ROCKSDB_LIBRARY, ROOT, TARGET } from './paths.mjs';
+import { hasPrometheus } from './prometheus.mjs';
 import { CommandFailed, probe, run } from './run.mjs';
 
 const NODE_MIN = [20, 19];
@@ -89,6 +90,31 @@ async function checkCompiler() {
   return [gap('a C++20 compiler', why, 'apt-get install g++', ['g++', 'libc6-dev'])];
 }
 
+async function checkPrometheus() {
+  if (await hasPrometheus()) return [];
+  return [
+    gap(
+      'prometheus and promtool',
+      'npm test tries metrics, alerts and dashboard with them',
+      'https://prometheus.io/download',
+    ),
+  ];
+}
+
+async function checkDeploymentTools() {
+  if (process.platform !== 'linux') return [];
+  const found = await Promise.all([probe('systemd-analyze', ['--version']), probe('openssl', ['version'])]);
+  if (!found.includes(undefined)) return [];
+  return [
+    gap(
+      'systemd-analyze and openssl',
+      'npm test tries the examples in deploy/ with them',
+      'apt-get install systemd openssl',
+      ['systemd', 'openssl'],
+    ),
+  ];
+}
+
 function list(folder) {
   try {
     return readdirSync(folder).map((name) => join(folder, name));
@@ -151,6 +177,8 @@ export async function findGaps({ native, tests }) {
     checkLibclang(),
     checkDisk(),
     tests ? checkRustTools() : [],
+    tests ? checkPrometheus() : [],
+    tests ? checkDeploymentTools() : [],
     tests ? checkRedisCli() : [],
   ]);
   return [...gaps, ...found.flat()];
