@@ -3,11 +3,14 @@ import assert from 'node:assert/strict';
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { readdir, stat } from 'node:fs/promises';
-import { connect } from 'node:net';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
+import { test } from 'node:test';
 import { Redis } from 'ioredis';
+import { systemClock } from '../../ts/base/clock.js';
 import { httpGet } from '../../ts/cli/http-get.js';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
+import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { storesTest } from '../embed/stores.js';
 import { FRONTS } from '../server/fronts.js';
@@ -108,6 +111,19 @@ storesTest('while TLS is optional, callers without it are served and counted', a
     assert.match(await knock(redisAddress, tls, 'PING\r\n'), /PONG/);
   }
   await until(async () => (await store.metrics()).tls?.plainConnections === 0);
+});
+
+test('who hangs up in the handshake frees its place, without a timer', { timeout: timeoutMs }, async () => {
+  const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
+  const tls = await loadTls(await ofNode(1), { clock });
+  const gate = tls.gate({ callers: 'clients', pass: () => assert.fail('it has come in'), refusal: String });
+  const server = createServer({ allowHalfOpen: true }, (socket) => gate.take(socket));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = server.address() as AddressInfo;
+  for (const bytes of ['', '\x16\x03\x01', 'plain'])
+    await once(connect(port, '127.0.0.1').end(bytes).resume(), 'close');
+  await knock(`127.0.0.1:${port}`, { ca: THEIRS.cert }, 'hello');
+  await once(server.close(), 'close');
 });
 
 storesTest('beyond loopback, no port opens unprotected', async (open) => {

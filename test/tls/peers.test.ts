@@ -1,5 +1,6 @@
 // The port for nodes: who gets in with which certificate.
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { join } from 'node:path';
@@ -92,6 +93,7 @@ storesTest('a certificate joins as the node that it names, once', async (open, d
   const found = async (id: number) => open({ dir: join(dir, `${id}`), id, peers, tls: await ofNode(id) });
   const [store] = await Promise.all([found(1), found(2)]);
   await store.put('a', 'b');
+  for (const key of 'xyz') await store.put(key, randomBytes(1_000_000)); // to catch up with
   const { address } = await store.serve({ listen: ANYWHERE });
   const ids = async (): Promise<number[]> => (await store.cluster.nodes()).map(({ id }) => id);
   const joining = async (at: string, tls: Pems | undefined) => {

@@ -16,6 +16,13 @@ export interface GateOptions {
   readonly refusal: (why: string) => string | Uint8Array;
 }
 
+interface Waiting {
+  readonly socket: Socket;
+  readonly timer: Timer;
+  /** As its port wants it, once it has come in. Who hangs up before that frees its place at once. */
+  readonly allowHalfOpen: boolean;
+}
+
 /** The first byte of TLS, and of none of our protocols. */
 const HANDSHAKE = 0x16;
 /** Until a caller has come in, or has read why not. */
@@ -33,7 +40,7 @@ export class Gate {
   readonly #o: GateOptions;
   readonly #server: Server;
   /** By `endsOf`, the oldest first. */
-  readonly #waiting = new Map<string, { readonly socket: Socket; readonly timer: Timer }>();
+  readonly #waiting = new Map<string, Waiting>();
   readonly #certified = new Set<Socket>();
   readonly #stopWatching: () => void;
   #loggedAt = Number.NEGATIVE_INFINITY;
@@ -61,14 +68,15 @@ export class Gate {
     const drop = (): void => void socket.destroy();
     const timer = this.#tls.clock.after(WAIT_MS_MAX, drop);
     this.#waiting.get(ends)?.socket.destroy(); // it was reset, and does not know yet
-    this.#waiting.set(ends, { socket, timer });
-    socket.on('error', drop).on('end', drop);
+    this.#waiting.set(ends, { socket, timer, allowHalfOpen: socket.allowHalfOpen });
+    socket.allowHalfOpen = false;
+    socket.on('error', drop);
     socket.once('close', () => {
       timer.cancel();
       if (this.#waiting.get(ends)?.socket === socket) this.#waiting.delete(ends);
     });
     socket.once('data', (first) => {
-      socket.off('end', drop).pause().unshift(first);
+      socket.pause().unshift(first);
       if (first[0] === HANDSHAKE) this.#server.emit('connection', socket);
       else if (this.#tls.isOptional) this.#passPlain(socket);
       else this.#refuse(socket, ONLY_TLS[this.#o.callers]);
@@ -120,9 +128,15 @@ export class Gate {
 
   #pass(socket: Socket): void {
     const ends = endsOf(socket);
-    this.#waiting.get(ends)?.timer.cancel();
-    if (this.#waiting.delete(ends)) this.#o.pass(socket);
-    else socket.destroy();
+    const waiting = this.#waiting.get(ends);
+    if (waiting === undefined) {
+      socket.destroy();
+      return;
+    }
+    this.#waiting.delete(ends);
+    waiting.timer.cancel();
+    socket.allowHalfOpen = waiting.allowHalfOpen;
+    this.#o.pass(socket);
   }
 
   /** What it still sends is read: closing at once could take the answer away from it. */
