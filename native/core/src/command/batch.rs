@@ -189,6 +189,9 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
             check_part(&header, &mut parts)?;
             continue;
         }
+        if header.kind == kind::USERS && !batch.system {
+            return malformed("users among the keys of clients");
+        }
         ranges += usize::from(header.kind == kind::DELETE_RANGE);
         batch.count += 1;
         batch.plain &=

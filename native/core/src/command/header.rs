@@ -72,7 +72,7 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
     let flags = match header.kind {
         kind::PUT | kind::DELETE => flag::PREVIOUS,
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
-        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED,
+        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::FENCED,
         _ => 0,
     };
     if header.flags & !flags != 0 {
@@ -106,6 +106,10 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
             demand_ttl(header, 0)?;
             demand_nothing(header, false, false)
         }
+        kind::USERS if header.key_length != 0 || header.number < 0 => {
+            malformed("users with a key, or a revision that cannot be")
+        }
+        kind::USERS => Ok(()),
         kind::EXPIRE => demand_nothing(header, false, true),
         kind::KEEP => demand_key(header).and(demand_nothing(header, false, true)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),

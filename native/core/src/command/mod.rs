@@ -40,6 +40,7 @@ pub mod kind {
     pub const RENEW: u8 = 12;
     pub const UNLOCK: u8 = 13;
     pub const REDIS: u8 = 14;
+    pub const USERS: u8 = 15;
     pub const REVISION_IS: u8 = 16;
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
@@ -59,6 +60,8 @@ pub mod flag {
     pub const RESP3: u8 = 4;
     /// Do nothing if a watched key has changed (redis).
     pub const IF_UNCHANGED: u8 = 8;
+    /// The value begins with the prefixes of the keys that may be reached (redis).
+    pub const FENCED: u8 = 16;
 }
 
 /// Bytes of a `CommandHeader`.

@@ -115,7 +115,6 @@ fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<Shard>, EngineErr
         scope: core.store.place(group).unwrap_or_default().0,
         arrived: None,
     }));
-    shards.retain(|shard| !shard.scope.system);
     shards.sort_by(|a, b| (&a.scope.start, a.group).cmp(&(&b.scope.start, b.group)));
     Ok(shards)
 }

@@ -15,11 +15,11 @@ extern crate alloc;
 /// One command, or one part of a transaction. 24 bytes.
 ///
 /// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire, 10 keep,
-///       11 lock, 12 renew, 13 unlock, 14 redis;
+///       11 lock, 12 renew, 13 unlock, 14 redis, 15 users;
 ///       parts of a transaction, right behind its header, conditions first: 16 revisionIs, 17 valueIs, 18 exists,
 ///       19 absent, then operations of the kinds 1 to 4.
 /// flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
-///        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed (redis).
+///        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed, bit 4 = fenced (redis).
 /// parts: how many part headers follow, of transact (at least 1) and redis; 0 elsewhere.
 /// number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
 ///         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
@@ -35,7 +35,10 @@ extern crate alloc;
 /// deleteRange: key = first key (inclusive, empty = the first of all), value = end (exclusive, empty = none).
 /// redis: key = one of its keys, number = Unix time in ms, value = a list of commands, each a list of words; a list is
 ///        | length u32 | item | for each item. Parts: 20 uses (a further key that the group must have), 21 unchanged (value = what
-///        WATCH has told of the key).
+///        WATCH has told of the key). Fenced: two lists of at most 64 prefixes come before the commands, of the keys that may be
+///        read, and written.
+/// users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
+///        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
 // struct CommandHeader, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]

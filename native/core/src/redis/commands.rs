@@ -114,7 +114,7 @@ impl Request<'_> {
             }
             ("flushdb" | "flushall", [] | [_]) => {
                 for key in self.keys.list(b"")? {
-                    self.keys.delete(&key, Event::Plain);
+                    self.keys.delete(&key, Event::Plain)?;
                 }
                 Ok(Reply::ok())
             }
@@ -160,7 +160,7 @@ impl Request<'_> {
             if self.keys.get(key)?.is_some() {
                 count += 1;
                 if deletes {
-                    self.keys.delete(key, Event::Plain);
+                    self.keys.delete(key, Event::Plain)?;
                 }
             }
         }
@@ -175,7 +175,7 @@ impl Request<'_> {
             return Ok(false);
         }
         demand_entry(to, 0)?;
-        self.keys.delete(from, Event::RenameFrom);
+        self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
         Ok(true)
     }

@@ -59,7 +59,7 @@ impl Request<'_> {
         if end > self.keys.now() {
             return self.keys.prolong(key, Some(end), Event::Plain);
         }
-        self.keys.delete(key, Event::Plain);
+        self.keys.delete(key, Event::Plain)?;
         Ok(())
     }
 

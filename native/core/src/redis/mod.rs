@@ -69,7 +69,7 @@ pub(crate) trait Keys {
     fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>>;
     fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
     /// Of a key that was found.
-    fn delete(&mut self, key: &[u8], event: Event);
+    fn delete(&mut self, key: &[u8], event: Event) -> Done<()>;
     /// Of a key that was found.
     fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()>;

@@ -91,7 +91,7 @@ impl Request<'_> {
                 end.map_or(Event::Plain, |_| Event::SetExpiring),
             )?;
         } else if holds && old.is_some() {
-            self.keys.delete(key, Event::Plain);
+            self.keys.delete(key, Event::Plain)?;
         }
         Ok(match (get.is_empty(), holds) {
             (false, _) => Reply::value(old),
@@ -119,7 +119,7 @@ impl Request<'_> {
     pub(super) fn get_del(&mut self, key: &[u8]) -> Done {
         let old = self.keys.get(key)?;
         if old.is_some() {
-            self.keys.delete(key, Event::Plain);
+            self.keys.delete(key, Event::Plain)?;
         }
         Ok(Reply::value(old))
     }
@@ -135,7 +135,7 @@ impl Request<'_> {
             .get(key)?
             .is_some_and(|old| (old.value == value) == if_equal);
         if holds {
-            self.keys.delete(key, Event::Plain);
+            self.keys.delete(key, Event::Plain)?;
         }
         Ok(Reply::count(holds))
     }

@@ -61,7 +61,7 @@ impl<'a> Burst<'a> {
         self.fetch(written, timer_prefix(self.context.place.data.number()), key)
     }
 
-    fn fetch(
+    pub(super) fn fetch(
         &mut self,
         written: Option<usize>,
         prefix: Prefix,

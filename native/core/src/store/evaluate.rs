@@ -71,6 +71,7 @@ impl Burst<'_> {
             kind::DELETE => overlay.delete(command.key, revision),
             kind::APPEND => return self.append(command, revision),
             kind::INCREMENT => return self.increment(command, revision),
+            kind::USERS => return self.replace_users(command, revision),
             kind::JOURNAL => return self.journal(command, revision),
             kind => unreachable!("the verifier lets no operation of kind {kind} through"),
         }

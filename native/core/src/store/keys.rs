@@ -7,7 +7,7 @@
 //! ```
 //! kind 1, metadata, in space 0 alone: rest `identity`, or, with the group's number u32 BE behind it, `group` (its state: where, and
 //! how far), `installed` (where its log begins) or `removed` (which replicas are gone). kind 2, sessions: rest `h` ‖ id u64 BE (the session), or `r` ‖ id u64 BE ‖ sequence u64 BE (one stored result).
-//! Behind them the group's history: `w` (where it begins and ends), `x` ‖ number u64 BE (a page).
+//! Behind them `users`, a value as those of kind 3; then the group's history: `w` (where it begins and ends), `x` ‖ number u64 BE (a page).
 //! kind 3, data: rest is the client's key. kind 4, timers: the same key, and a value of version 1 whose revision is a log time.
 
 use super::sessions::is_session;
@@ -29,6 +29,7 @@ const KIND_TIMER: u8 = 4;
 
 pub(super) const SESSION_HEAD: u8 = b'h';
 pub(super) const SESSION_RESULT: u8 = b'r';
+pub(super) const USERS: &[u8] = b"users";
 pub(super) const HISTORY_HEAD: u8 = b'w';
 const HISTORY_PAGE: u8 = b'x';
 pub(super) const HISTORY_HEAD_BYTES: usize = 40;
@@ -196,13 +197,16 @@ pub(super) fn check_row(key: &[u8], value: &[u8]) -> bool {
         [KIND_SESSION, HISTORY_PAGE, number @ ..] => {
             number.len() == 8 && (2..=2 + HISTORY_PAGE_BYTES).contains(&value.len())
         }
+        [KIND_SESSION, name @ ..] if name == USERS => is_value(value),
         [KIND_DATA | KIND_TIMER, name @ ..] => {
-            (1..=limits::KEY_BYTES_MAX).contains(&name.len())
-                && Stored::open(value)
-                    .is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
+            (1..=limits::KEY_BYTES_MAX).contains(&name.len()) && is_value(value)
         }
         _ => false,
     }
+}
+
+fn is_value(row: &[u8]) -> bool {
+    Stored::open(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
 }
 
 /// A value with what stands before it.

@@ -9,6 +9,7 @@
 //! │   ├── redis                              requests of Redis clients
 //! │   ├── recording                          what goes into the history
 //! │   ├── journal                            numbered values
+//! │   ├── users                              the row with the users of the cluster
 //! │   ├── work                               what a record may cost
 //! │   └── rows, answers                      results
 //! ├── open_burst   what is evaluated and not yet handed to be written
@@ -88,6 +89,7 @@ mod store;
 mod transact;
 mod union;
 mod unowned;
+mod users;
 mod view;
 mod views;
 mod work;

@@ -7,6 +7,7 @@ use super::Applied;
 use super::drafts::Drafts;
 use super::emptied::Emptied;
 use super::history::{Head, History};
+use super::keys::session_prefix;
 use super::overlay::{self, Overlay};
 use super::representation::Representation;
 use super::rows::Rows;
@@ -18,6 +19,7 @@ pub(super) struct OpenBurst {
     pub(super) overlay: Overlay,
     /// When keys are to be looked at again: the revision of each write is that log time.
     pub(super) timers: Overlay,
+    pub(super) users: Overlay,
     pub(super) history: History,
     pub(super) drafts: Drafts,
     pub(super) emptied: Emptied,
@@ -32,6 +34,7 @@ pub(super) struct OpenBurst {
 /// Where a call of evaluate began.
 pub(super) struct Mark {
     keys: [overlay::Mark; 2],
+    users: overlay::Mark,
     history: Head,
     applied: Applied,
     stored_bytes: usize,
@@ -49,6 +52,7 @@ impl OpenBurst {
         OpenBurst {
             overlay,
             timers: Overlay::default(),
+            users: Overlay::default(),
             history,
             drafts: Drafts::new(table),
             emptied,
@@ -67,6 +71,7 @@ impl OpenBurst {
     pub(super) fn bytes(&self) -> usize {
         self.overlay.held_bytes()
             + self.timers.held_bytes()
+            + self.users.held_bytes()
             + self.history.new_bytes()
             + self.stored_bytes
     }
@@ -94,6 +99,7 @@ impl OpenBurst {
         self.emptied.begin();
         Mark {
             keys: self.mark_keys(),
+            users: self.users.mark(),
             history: self.history.head(),
             applied: self.applied,
             stored_bytes: self.stored_bytes,
@@ -105,13 +111,14 @@ impl OpenBurst {
         self.drafts.undo();
         self.emptied.undo();
         self.undo_keys(mark.keys);
+        self.users.undo(mark.users);
         self.history.undo(mark.history);
         self.applied = mark.applied;
         self.split = None; // whoever finds one in the burst does not begin
         self.stored_bytes = mark.stored_bytes;
     }
 
-    /// Adds history and sessions to `batch`; the table takes these over. State, data and timers are left to the caller.
+    /// Adds history, users and sessions to `batch`; the table takes these over. State, data and timers are left to the caller.
     /// `spare`: a clear overlay for the burst that follows, which is what comes back first.
     pub(super) fn close(
         mut self,
@@ -122,6 +129,7 @@ impl OpenBurst {
     ) -> (OpenBurst, Overlay) {
         self.drafts.close(table, home, batch);
         self.emptied.close(&mut self.overlay);
+        batch.overlay(&session_prefix(home), &self.users);
         self.history.close(home, batch);
         let next = OpenBurst::new(self.applied, table, spare, self.emptied, self.history);
         (next, self.overlay)

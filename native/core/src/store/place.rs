@@ -86,6 +86,9 @@ impl Place {
 
     /// Is the group the one that this batch is for?
     pub(super) fn is_meant(&self, batch: &BatchView<'_>) -> bool {
+        if batch.system && batch.commands().all(|command| command.kind == kind::USERS) {
+            return true;
+        }
         batch.system == self.scope.system
             && (self.has_all_keys || batch.commands().all(|command| self.scope.names(&command)))
     }

@@ -1,7 +1,7 @@
 //! A request of a Redis client as one command: `crate::redis` says what it means, and finds the keys here.
 //!
 //! SAFETY: a request that is ended leaves nothing behind.
-//! Claim:   when it costs too much, or reaches for a key of another group, no key has changed and no message was sent.
+//! Claim:   when it costs too much, or reaches for a key of another group or beyond its fence, no key has changed and no message was sent.
 //! Why:     its writes are undone, and messages are held until its end.
 //! Rests:   `Fault::Abort` cannot be caught by a script.
 //! Checked: test/redis/scripts.test.ts
@@ -17,11 +17,32 @@ use crate::redis::{Done, Entry, Event, Fault, Keys, Request, TOO_COSTLY};
 /// Of looking at a key or writing it, besides the bytes.
 const KEY_COST: usize = 256;
 const MESSAGE_COST: usize = 1024;
+/// Of a fence: further ones open nothing.
+const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const ELSEWHERE: Fault = Fault::Abort(
     "CROSSSLOT a script or transaction reaches the keys of one shard alone; nothing was changed. Name its keys, and choose keys with a common prefix",
 );
+
+const FORBIDDEN: Fault = Fault::Abort(
+    "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
+);
+
+/// A list of prefixes, with one of which a key has to begin. None: any key will do.
+#[derive(Clone, Copy)]
+struct Fence<'c>(Option<&'c [u8]>);
+
+impl Fence<'_> {
+    fn demand(self, key: &[u8]) -> Done<()> {
+        let is_within = |list| {
+            items(list)
+                .take(PREFIXES_MAX)
+                .any(|prefix| key.starts_with(prefix))
+        };
+        self.0.is_none_or(is_within).then_some(()).ok_or(FORBIDDEN)
+    }
+}
 
 /// In the place of the result's revision.
 enum Ending {
@@ -45,8 +66,13 @@ impl Burst<'_> {
             return Ok(());
         }
         let mark = self.open.mark_keys();
+        let mut list = items(command.value);
+        let is_fenced = command.flags & flag::FENCED != 0;
+        let mut fence = || Fence(is_fenced.then(|| list.next().unwrap_or_default()));
         let mut keys = BurstKeys {
             burst: self,
+            readable: fence(),
+            writable: fence(),
             revision,
             messages: Vec::new(),
             message_cost: MESSAGE_COST + command.key.len(),
@@ -58,6 +84,7 @@ impl Burst<'_> {
                 arrived: command.number,
             },
             command,
+            list,
             &watched,
         );
         let BurstKeys {
@@ -82,9 +109,10 @@ impl Burst<'_> {
 }
 
 /// Returns the replies as a list.
-fn run(
+fn run<'c>(
     mut request: Request<'_>,
     command: &Command<'_>,
+    list: impl Iterator<Item = &'c [u8]>,
     watched: &[Command<'_>],
 ) -> Result<(Ending, Vec<u8>), &'static str> {
     let mut has_changed = false;
@@ -102,7 +130,7 @@ fn run(
     if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
         return Ok((ending, replies));
     }
-    for words in items(command.value) {
+    for words in list {
         let words: Vec<_> = items(words).collect();
         let (name, args) = words.split_first().ok_or("ERR a command without a name")?;
         let reply = request.run(name, args)?;
@@ -132,6 +160,8 @@ fn items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 struct BurstKeys<'b, 'a> {
     burst: &'b mut Burst<'a>,
+    readable: Fence<'b>,
+    writable: Fence<'b>,
     revision: u64,
     messages: Vec<Vec<u8>>,
     /// The history repeats the command's key with each.
@@ -176,6 +206,7 @@ impl Keys for BurstKeys<'_, '_> {
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
+        self.readable.demand(key)?;
         self.demand_here(key)?;
         let current = self.ask(|burst| burst.current(key))?;
         let entry = current
@@ -192,6 +223,7 @@ impl Keys for BurstKeys<'_, '_> {
     }
 
     fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>> {
+        self.readable.demand(prefix)?;
         let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
         let end = last.map_or(Vec::new(), |at| [&prefix[..at], &[prefix[at] + 1]].concat());
         if !self.burst.context.place.scope.covers(prefix, &end) {
@@ -207,6 +239,7 @@ impl Keys for BurstKeys<'_, '_> {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
+        self.writable.demand(key)?;
         self.demand_here(key)?;
         self.spend(KEY_COST + key.len() + value.len())?;
         self.burst.open.overlay.put(key, self.revision, value);
@@ -215,12 +248,15 @@ impl Keys for BurstKeys<'_, '_> {
         Ok(())
     }
 
-    fn delete(&mut self, key: &[u8], event: Event) {
+    fn delete(&mut self, key: &[u8], event: Event) -> Done<()> {
+        self.writable.demand(key)?;
         self.burst.open.overlay.delete(key, self.revision);
         self.caused_by(event);
+        Ok(())
     }
 
     fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
+        self.writable.demand(key)?;
         if self.ask(|burst| burst.prolong(key, expires.unwrap_or(NEVER)))? {
             self.caused_by(event);
         }
@@ -228,6 +264,7 @@ impl Keys for BurstKeys<'_, '_> {
     }
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()> {
+        self.writable.demand(channel)?;
         self.spend(self.message_cost + channel.len() + message.len())?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());

@@ -1,7 +1,8 @@
 //! Ordered scans, a page at a time, both ways.
 
 use super::encode::{PageHead, PageWriter};
-use super::keys::{PREFIX_BYTES, Stored, range_rows};
+use super::keys::{PREFIX_BYTES, Stored, USERS, range_rows};
+use super::users::users_page;
 use super::view::ReadView;
 use super::{Store, StoreError};
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
@@ -66,6 +67,9 @@ impl Store {
 
 /// One page, and whether there is more behind it.
 fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), StoreError> {
+    if plan.system && plan.first == USERS {
+        return Ok((users_page(view, plan.keys_only)?, false));
+    }
     let place = view.place();
     if plan.system != place.scope.system || !place.scope.covers(plan.first, plan.end) {
         return Err(StoreError::NotHere);

@@ -26,7 +26,7 @@ impl Applied {
 }
 
 impl Store {
-    /// For the state of one shard: its keys are to stand among those of `whole`, and its sessions if it `goes_on`. What other shards have
+    /// For the state of one shard: its keys are to stand among those of `whole`, and its sessions and users if it `goes_on`. What other shards have
     /// put there in its `scope` goes: they do not know yet that these keys have left them.
     pub fn successor_in(
         &self,
@@ -39,7 +39,10 @@ impl Store {
             true => whole.home.clone(),
             false => self.published.lock().spaces.draw(),
         };
-        let data = whole.data.clone();
+        let data = match scope.system {
+            true => self.published.lock().spaces.draw(), // where shards have lived is of no use there
+            false => whole.data.clone(),
+        };
         for (from, end) in keyed_rows(data.number(), scope) {
             if self.database.has_rows(&from, &end)? {
                 self.database.clear_rows(&from, &end)?;

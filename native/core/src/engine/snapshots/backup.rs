@@ -1,10 +1,16 @@
-//! A backup: the snapshots of all shards, one behind the other.
+//! A backup: the snapshots of all shards, one behind the other. That of the first group may come before them, for its users.
 
+use crate::engine::open::DEFAULT_GROUP;
 use crate::snapshot::Reader;
 
 /// Which keys these snapshots do not have, or not once, for people; None: they are the backup of a whole store.
 pub(in crate::engine) fn missing(shards: &[Reader]) -> Option<String> {
     let mut next = Some(&[][..]); // where the next one has to begin; None: behind the last key
+    let is_of_users = |it: &Reader| it.header().system && it.header().group == DEFAULT_GROUP;
+    let shards = match shards {
+        [first, rest @ ..] if is_of_users(first) && !rest.is_empty() => rest,
+        all => all,
+    };
     for header in shards.iter().map(Reader::header) {
         if header.system {
             return Some("it holds rows of the cluster itself, and not of its clients".to_owned());
