@@ -4,5 +4,6 @@ export type { TracedCall } from './base/tracing.js';
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
 export type { Cluster, Configuration, NodeInfo, ShardInfo } from './client/cluster.js';
 export type * from './client/key-value.js';
+export type { IssuedToken, Rights, TokenInfo, TokenTimes, User, UserLimits, Users, Whoami } from './client/users.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { ClientTlsOptions } from './tls/options.js';

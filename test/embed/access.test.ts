@@ -13,7 +13,7 @@ import { storesTest } from './stores.js';
 
 const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
-const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics', '/ready'];
+const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
 
 /** Writes `mine/`, and reads `ours/` too. */
 function may(need: Need): boolean {

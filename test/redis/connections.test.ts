@@ -80,7 +80,7 @@ doorTest(
     assert.match(await typed(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'), /:1 \+RESET -NOAUTH/);
     assert.equal(await typed(port, 'auth ada s', 'keys my*'), '+OK *1 $2 my');
     const refused =
-      'get a,mset my 1 a 1,rename my a,watch a,scan 0,flushall,eval "" 1 my,psubscribe *,publish a 1,client list';
+      'get a,mset my 1 a 1,rename my a,watch a,scan 0,flushall,eval "" 1 a,psubscribe *,publish a 1,client list';
     for (const line of refused.split(','))
       assert.match(await typed(port, 'auth ada s', 'multi', line, 'exec'), /^\+OK \+OK -NOPERM .* -EXECABORT/, line);
   },

@@ -1,7 +1,11 @@
 // A replica that does as it is told: the server's own behaviour is tested against it, without Raft and storage.
+
+import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import { OPEN_TO_ALL } from '../../ts/kv/access.js';
+import { SILENT } from '../../ts/base/logger.js';
+import { Access, OPEN_TO_ALL } from '../../ts/kv/access.js';
+import { Audit } from '../../ts/kv/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/control-frames.js';
 import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
 import type { MetricsSnapshot, Requester, ServedLeader, ServedReplica, ServedService } from '../../ts/server/served.js';
@@ -18,7 +22,7 @@ export interface HeldFrame {
 const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
 export class FakeReplica implements ServedReplica, ServedService {
-  readonly access = OPEN_TO_ALL;
+  readonly access = new Access(OPEN_TO_ALL, new Audit(SILENT, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER;
   readonly replica = 7;
   leader: ServedLeader = { id: 7, address: '127.0.0.1:2460' };

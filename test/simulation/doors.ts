@@ -52,6 +52,7 @@ export class Doors {
       service,
       kv,
       cluster: kv.cluster,
+      users: kv.users,
       write: keyValueWriter(kv),
       idempotent: new IdempotentWriter(watched, random),
       status: () => service.clusterStatus(),

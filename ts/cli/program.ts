@@ -15,6 +15,7 @@ import { addRestore } from './commands/restore.js';
 import { addServe } from './commands/serve.js';
 import { addShard } from './commands/shard.js';
 import { addStatus } from './commands/status.js';
+import { addUser } from './commands/user.js';
 import { addWatch } from './commands/watch.js';
 import { addWrites } from './commands/writes.js';
 import { EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
@@ -51,6 +52,7 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
   addNode(program, io, run);
   addShard(program, io, run);
   addCert(program, io, run);
+  addUser(program, io, run);
   addBackup(program, io, run);
   addRestore(program, io, run);
   addRecover(program, io, run);

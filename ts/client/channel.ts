@@ -19,6 +19,7 @@ export interface Awaiting {
 export interface ChannelUser {
   /** It may be sent now, also what was lost. */
   onUp(): void;
+  onDenied?(reason: EraftError): void;
   onEnded(reason: EraftError): void;
 }
 
@@ -123,6 +124,10 @@ export class Channel implements LinkEvents {
       awaiting?.onLost(reason);
     }
     if (this.#up) for (const user of this.#users) user.onUp();
+  }
+
+  denied(reason: EraftError): void {
+    for (const user of this.#users) user.onDenied?.(reason);
   }
 
   ended(reason: EraftError): void {

@@ -4,13 +4,14 @@ import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { emitSafely } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
+import type { TokenSource } from '../base/token.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, checkClientTls } from '../tls/options.js';
 import { ClusterLink } from './cluster-link.js';
 import { parseEndpoints } from './endpoints.js';
 import { LINKED_DEFAULTS, LinkedKeyValue } from './linked-key-value.js';
 import { demandInteger, demandOptions, timeoutOf } from './options.js';
-import { type Dial, dialWebSocket } from './replica-socket.js';
+import { type Dial, dialWebSocket, withToken } from './replica-socket.js';
 
 export interface ClientOptions {
   /** The cluster id that every replica must have (`eraft status` tells it). Default: that of the first one that answers. */
@@ -29,6 +30,8 @@ export interface ClientOptions {
   queueBytesMax?: number;
   /** For the replicas' logs. */
   name?: string;
+  /** For a cluster with access control: docs/security.md. A function is asked for each connection, so tokens can be rotated. */
+  token?: TokenSource | undefined;
 }
 
 /** Time, chance and the network, for tests. */
@@ -92,8 +95,8 @@ export class Client extends LinkedKeyValue {
         silenceMs: timeoutOf(options.silenceMs, CLIENT_DEFAULTS.silenceMs),
         clock: environment.clock ?? systemClock({ keepAlive: false }),
         random: environment.random ?? Math.random,
-        dial: environment.dial ?? dialWebSocket,
         tls: options.tls && (await loadTls(options.tls)),
+        dial: withToken(environment.dial ?? dialWebSocket, options.token),
       },
       doings,
     );
@@ -216,6 +219,7 @@ const NAMES = {
   queueCommandsMax: true,
   queueBytesMax: true,
   name: true,
+  token: true,
 } satisfies Record<keyof ClientOptions, true>;
 
 function checkOptions(options: ClientOptions): void {

@@ -87,6 +87,8 @@ export class ClusterLink implements Link {
   #next: number;
   #tried = 0;
   #hopeless = 0;
+  /** One of this round has not accepted the credentials. */
+  #denial: EraftError | undefined;
   /** Endpoints of this round that lead to another cluster, and what they said. */
   readonly #strangers = new Map<string, EraftError>();
   #upAt = Number.NEGATIVE_INFINITY;
@@ -303,6 +305,7 @@ export class ClusterLink implements Link {
     }
     if (isForGood(reason)) this.#hopeless++;
     if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#strangers.set(socket.address, reason);
+    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#denial = reason;
     this.#listener.unreached(reason, socket.address);
     this.#events?.down(reason);
     const { endpoints } = this.#options;
@@ -310,7 +313,9 @@ export class ClusterLink implements Link {
       this.#dialNext();
       return;
     }
-    if (this.#hopeless >= endpoints.length) this.#listener.hopeless(reason);
+    if (this.#denial !== undefined) this.#events?.denied?.(this.#denial);
+    if (this.#denial !== undefined || this.#hopeless >= endpoints.length)
+      this.#listener.hopeless(this.#denial ?? reason);
     const [stranger] = this.#strangers.values();
     const replaced = endpoints.every((address) => this.#strangers.has(address));
     this.#beginRound();
@@ -325,6 +330,7 @@ export class ClusterLink implements Link {
   #beginRound(): void {
     this.#tried = 0;
     this.#hopeless = 0;
+    this.#denial = undefined;
     this.#strangers.clear();
   }
 

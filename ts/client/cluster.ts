@@ -139,7 +139,7 @@ export class LinkedCluster implements Cluster {
 }
 
 /** A change goes on when nobody waits for it any more: its caller is told so. */
-async function change<T>(asked: Promise<T>, o: CallOptions | undefined): Promise<T> {
+export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): Promise<T> {
   const isAsked = o?.signal?.aborted !== true;
   try {
     return await asked;

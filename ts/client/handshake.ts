@@ -8,7 +8,7 @@ export const HEAD_END = '\r\n\r\n';
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
 /** @param key - 16 random bytes in base64 */
-export function requestOf(address: string, path: string, key: string): string {
+export function requestOf(address: string, path: string, key: string, token?: string): string {
   const lines = [
     `GET ${path} HTTP/1.1`,
     `Host: ${address}`,
@@ -16,6 +16,7 @@ export function requestOf(address: string, path: string, key: string): string {
     'Connection: Upgrade',
     `Sec-WebSocket-Key: ${key}`,
     'Sec-WebSocket-Version: 13',
+    ...(token === undefined ? [] : [`Authorization: Bearer ${token}`]),
   ];
   return lines.join('\r\n') + HEAD_END;
 }

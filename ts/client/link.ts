@@ -28,6 +28,8 @@ export interface LinkEvents {
   lost(requests: readonly number[], reason: EraftError): void;
   /** A whole frame, valid during the call. */
   frame(frame: Uint8Array): void;
+  /** It is down, as its credentials are not accepted. Calls that wait reject with this; the link tries on. */
+  denied?(reason: EraftError): void;
   /** There will be no `up` any more. Every call rejects with this, now and later. */
   ended(reason: EraftError): void;
 }

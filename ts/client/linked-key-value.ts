@@ -16,6 +16,7 @@ import { ReadRouter } from './read-router.js';
 import { Shards } from './shards.js';
 import { SingleRequests } from './single-request.js';
 import { Turn } from './turn.js';
+import { LinkedUsers, type Users } from './users.js';
 import { closedError, View, type ViewParts } from './view.js';
 import type { PipelineParts } from './write-pipeline.js';
 import { WriteRouter } from './write-router.js';
@@ -55,6 +56,8 @@ const LIMITS_UNTIL_UP: LinkLimits = {
 export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
   /** Who belongs to the cluster, and how that is changed. */
   readonly cluster: LinkedCluster;
+  /** Who may use the cluster, and with which tokens. */
+  readonly users: Users;
   readonly #core: Core;
 
   constructor(options: LinkedOptions) {
@@ -62,6 +65,7 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
     super(core, codecOf('bytes', 'bytes'));
     this.#core = core;
     this.cluster = new LinkedCluster(core);
+    this.users = new LinkedUsers(core);
   }
 
   /** For a door that has commands of its own. */
@@ -128,7 +132,11 @@ class Core implements ViewParts, CopyParts {
     this.writes = new WriteRouter(parts, this.shards, { queueCommandsMax, queueBytesMax });
     this.reads = new ReadRouter(parts, this.shards, { queueKeysMax: queueCommandsMax, queueBytesMax });
     this.singles = new SingleRequests(parts);
-    const ending = { onUp: () => undefined, onEnded: (reason: EraftError) => this.#end(reason) };
+    const ending = {
+      onUp: () => undefined,
+      onEnded: (reason: EraftError) => this.#end(reason),
+      onDenied: (reason: EraftError) => pending.giveUpAll((outcome) => withOutcome(reason, outcome)),
+    };
     channel.open([this.shards, this.writes, this.reads, this.singles, ending]);
   }
 

@@ -2,6 +2,7 @@
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
+import { checkedToken, type TokenSource } from '../base/token.js';
 import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../proto/control-frames.js';
 import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../proto/frame.js';
 import { malformed } from '../proto/table.js';
@@ -22,6 +23,21 @@ export interface MessageSocket {
 export type Dial = (options: WebSocketOptions, events: WebSocketEvents) => MessageSocket;
 
 export const dialWebSocket: Dial = (options, events) => new WebSocketClient(options, events);
+
+/** Dials with the token of that moment; with the last good one while `source` fails. @throws when it fails the first time */
+export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
+  if (source === undefined) return dial;
+  const present = (): string => checkedToken(typeof source === 'function' ? source() : source, 'token');
+  let token = present();
+  return (options, events) => {
+    try {
+      token = present();
+    } catch {
+      // as while its file is being replaced
+    }
+    return dial({ ...options, token }, events);
+  };
+}
 
 export interface SocketOptions {
   /** host:port */
@@ -172,6 +188,8 @@ export class ReplicaSocket {
 
 /** A replica that forbids the connection does so the next time, too: its answer is about the address or the client. */
 function unreachable(address: string, why: string, cause?: unknown): EraftError {
+  if (cause instanceof HandshakeRefusal && cause.status === 401)
+    return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${why}`);
   const forbidden = cause instanceof HandshakeRefusal && cause.status === 403;
   if (tlsReason(cause) !== undefined || (forbidden && why.startsWith('ERAFT_TLS: ')))
     return new EraftError('ERAFT_TLS', `${address}: ${why.replace('ERAFT_TLS: ', '')}`);

@@ -31,6 +31,7 @@ export interface WebSocketEvents {
 export interface WebSocketOptions {
   /** host:port, as `parseEndpoints` wants it. */
   readonly address: string;
+  readonly token?: string | undefined;
   readonly path: string;
   /** Of a message that is received. */
   readonly messageBytesMax: number;
@@ -92,7 +93,7 @@ export class WebSocketClient implements MessageSink {
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
     const ready = tls === undefined ? 'connect' : 'secureConnect';
-    this.#socket.on(ready, () => this.#socket.write(requestOf(address, path, this.#key), 'latin1'));
+    this.#socket.on(ready, () => this.#socket.write(requestOf(address, path, this.#key, options.token), 'latin1'));
     this.#socket.on('error', (error) =>
       this.#gone(tlsReason(error) ?? this.#hungUp(error) ?? networkReason(error), error),
     );

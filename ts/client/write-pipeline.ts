@@ -246,7 +246,8 @@ export class WritePipeline implements BatchOwner {
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
       this.#window.tooMuch(batch.sentAt, this.#parts.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
-    if (batch.session.dead || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
+    const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN'; // no copy gets to the log any more
+    if (batch.session.dead || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isAboutReplica(error)) this.#refuse(batch, error);
     else this.#pause(error);
   }

@@ -16,19 +16,24 @@ const PATIENCE_MS = 30_000;
 const ATTEMPTS_MS = [1_000, 5_000, 24_000];
 
 /** Asks the cluster at `endpoints` to take a replica in: where clients reach it, or where its replicas reach each other. */
-export async function askToJoin(endpoints: string | readonly string[], asker: Newcomer, tls?: Tls): Promise<Joined> {
+export async function askToJoin(
+  endpoints: string | readonly string[],
+  asker: Newcomer,
+  tls?: Tls,
+  token?: string,
+): Promise<Joined> {
   const newcomer = tls === undefined ? asker : { ...asker, id: tls.material.node };
   let failure: unknown;
   for (const timeoutMs of ATTEMPTS_MS) {
     try {
-      return joinedOf(await askAsClient(endpoints, newcomer, timeoutMs, tls), newcomer);
+      return joinedOf(await askAsClient(endpoints, newcomer, timeoutMs, tls, token), newcomer);
     } catch (error) {
       if (!(error instanceof Unreached)) throw error;
       failure = error.cause;
     }
     for (const address of parseEndpoints(endpoints)) {
       try {
-        const reply = await askAtPeerPort(address, newcomer, tls);
+        const reply = await askAtPeerPort(address, newcomer, tls, token);
         if (reply !== null) return joinedOf(reply, newcomer);
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
@@ -46,11 +51,13 @@ async function askAsClient(
   endpoints: string | readonly string[],
   newcomer: Newcomer,
   timeoutMs: number,
-  tls: Tls | undefined,
+  tls?: Tls,
+  token?: string,
 ): Promise<MembersReply> {
   const client = await Client.connect(endpoints, {
     timeoutMs,
     tls: tls?.material.texts,
+    token,
     name: 'a replica that joins',
   }).catch((cause: unknown) => {
     throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new Unreached('', { cause }) : cause;
@@ -63,8 +70,13 @@ async function askAsClient(
 }
 
 /** null: no replica answers there. @throws EraftError (rejects) what it says */
-async function askAtPeerPort(address: string, newcomer: Newcomer, tls: Tls | undefined): Promise<MembersReply | null> {
-  const question = encodeMembersRequest({ what: 'join', ...newcomer });
+async function askAtPeerPort(
+  address: string,
+  newcomer: Newcomer,
+  tls?: Tls,
+  token?: string,
+): Promise<MembersReply | null> {
+  const question = encodeMembersRequest({ what: 'join', ...newcomer }, token);
   writeFrameHeader(question, 0, FRAME.members, DEFAULT_GROUP, 1, PATIENCE_MS);
   const answer = await askAsGuest(address, question, PATIENCE_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;

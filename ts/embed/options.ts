@@ -39,6 +39,12 @@ export interface NodeOptions {
   readonly clusterName?: string | undefined;
   /** Of calls that name none. Default 5,000. */
   readonly timeoutMs?: number | undefined;
+  /** Access control: only users are let in by `serve`, and only administrators have others join. docs/security.md. Default false. */
+  readonly auth?: boolean | undefined;
+  /** With `auth`: who shows it may do everything at this node. At least 32 random characters. */
+  readonly rootToken?: string | undefined;
+  /** That of an administrator, for `join`. Default: `rootToken`. */
+  readonly joinToken?: string | undefined;
   /** Default: silent. */
   readonly logger?: Logger | undefined;
   /** Cache, memtable, compression and sizes of the log: docs/configuration.md. */
@@ -61,6 +67,9 @@ const NAMES = {
   labels: true,
   clusterName: true,
   timeoutMs: true,
+  auth: true,
+  rootToken: true,
+  joinToken: true,
   logger: true,
   storage: true,
   limits: true,
@@ -101,9 +110,11 @@ export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
   checkLogSizes(segmentBytes, maxLogBytes);
-  const { timeoutMs: _, listen, advertise, join: endpoints, ...rest } = options;
+  const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...rest } = options;
   const join =
-    endpoints === undefined ? undefined : (newcomer: Newcomer, tls?: Tls) => askToJoin(endpoints, newcomer, tls);
+    endpoints === undefined
+      ? undefined
+      : (newcomer: Newcomer, tls?: Tls) => askToJoin(endpoints, newcomer, tls, joinToken);
   const logger = rest.logger && safeLogger(rest.logger);
   // An idle store alone must not keep the process running; a replica has peers to answer.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;

@@ -3,10 +3,11 @@ import { type BackupReply, decodeBackupReply, encodeBackupRequest, NO_PART } fro
 import { decodeError } from '../proto/control-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { decodeScanPage } from '../proto/scan-frames.js';
-import { boundsOf } from '../proto/snapshot-bounds.js';
+import { boundsOf, isOfCluster } from '../proto/snapshot-bounds.js';
 import type { KvContext } from './context.js';
 import { lookFrame, NEWEST } from './looks.js';
 import type { SnapshotDesk } from './snapshot-desk.js';
+import { UserRow } from './user-row.js';
 
 /** Before a question that nobody could answer is asked again. */
 const RETRY_MS = 200;
@@ -23,7 +24,8 @@ const ALL_KEYS = { start: NOTHING, end: NOTHING };
 export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
 
 /**
- * The bytes of backups: the snapshots of all shards, one behind the other.
+ * The bytes of backups: the snapshots of all shards, one behind the other. If the first group is no shard and has users, its own
+ * comes before them.
  *
  * SAFETY: a backup holds each key once, and every write that was answered before it was asked for.
  * Claim:   it does so while shards split, move and change their leaders, whichever node makes it.
@@ -51,8 +53,8 @@ export class BackupBytes {
    */
   async *all(goOn: () => boolean, onShard: (group: number) => void = () => undefined): Bytes {
     let next = '';
-    do {
-      const { begin, rest } = await this.#shardFrom(next, goOn, onShard);
+    for (let isFirst = true; ; isFirst = false) {
+      const { begin, rest } = await this.#shardFrom(next, isFirst, goOn, onShard);
       try {
         yield begin;
         yield* rest;
@@ -60,7 +62,8 @@ export class BackupBytes {
         await rest.return();
       }
       next = boundsOf(begin).end;
-    } while (next !== '');
+      if (next === '' && !isOfCluster(begin)) return;
+    }
   }
 
   /** Those of one shard, out of the state here. */
@@ -71,9 +74,10 @@ export class BackupBytes {
     yield* this.#snapshots.backup(group);
   }
 
-  /** The snapshot that begins with this key, from whoever can make it. */
+  /** The snapshot that begins with this key, from whoever can make it; or, as the first of all, that of the users. */
   async #shardFrom(
     key: string,
+    isFirst: boolean,
     goOn: () => boolean,
     onShard: (group: number) => void,
   ): Promise<{ readonly begin: Uint8Array; readonly rest: Bytes }> {
@@ -83,19 +87,31 @@ export class BackupBytes {
     for (;;) {
       const group = host.atlas.shardOf(key)?.group ?? first;
       onShard(group);
-      const rest = group === first || machine.place(group) !== null ? this.own(group) : this.#elsewhere(group);
       try {
+        const ofShard = group === first || machine.place(group) !== null ? this.own(group) : this.#elsewhere(group);
+        const rest = isFirst && group !== first && (await this.#hasUsers()) ? this.#snapshots.backup(first) : ofShard;
         const { value: begin } = await rest.next();
-        if (begin !== undefined && boundsOf(begin).start === key) return { begin, rest };
+        if (begin !== undefined && boundsOf(begin).start === key && (isFirst || !isOfCluster(begin)))
+          return { begin, rest };
         await rest.return();
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
-        if (key === '' && error.code === 'ERAFT_OVERLOADED') throw error; // nothing was begun yet
+        if (isFirst && error.code === 'ERAFT_OVERLOADED') throw error; // nothing was begun yet
         why = error;
       }
       if (!goOn()) throw why;
       await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
     }
+  }
+
+  /** Without a leader of the first group they are taken as they are here. @throws EraftError while this node lags behind */
+  async #hasUsers(): Promise<boolean> {
+    const { host, machine } = this.#context;
+    const row = new UserRow(this.#context);
+    const revision = host.group.node.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
+    if (revision === 0) return false;
+    if (machine.place(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
+    throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the last change of users yet');
   }
 
   /** Those of one shard, part by part, from a node that has it. */

@@ -8,12 +8,15 @@ import { decodePlacementRequest } from '../proto/placement.js';
 import { decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import { isSystemRequest } from '../proto/system-frames.js';
-import { ADMIN, type Need, needOfKey, OBSERVE } from './access.js';
+import { decodeUsersRequest } from '../proto/users.js';
+import { ADMIN, ALL_KEYS, type Need, needOfKey, OBSERVE } from './access.js';
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
 const WITHOUT_KEY = kinds('register', 'transact');
 const READING = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
 const WRITING = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
+/** Messages of Redis and turns of locks stand in the history under keys that say nothing of whom they are for. */
+const OF_KEYS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
 /** @throws EraftError ERAFT_BAD_REQUEST */
 export function needsOfFrame(frame: Uint8Array): readonly Need[] {
@@ -26,7 +29,9 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
     case FRAME.closeView:
       return [];
     case FRAME.write:
-      return decodeCommands(body).flatMap(needsOfCommand);
+      return decodeCommands(body)
+        .filter((command) => !WITHOUT_KEY.has(command.kind))
+        .map(needOfCommand);
     case FRAME.read:
       return decodeReadKeys(body).map((key) => needOfKey('read', key));
     case FRAME.scan: {
@@ -41,20 +46,21 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
       return [decodeMembersRequest(body).what === 'list' ? OBSERVE : ADMIN];
     case FRAME.placement:
       return [decodePlacementRequest(body).what === 'shards' ? OBSERVE : ADMIN];
+    case FRAME.users:
+      return decodeUsersRequest(body).what === 'whoami' ? [] : [ADMIN];
     default:
       return [ADMIN];
   }
 }
 
-function needsOfCommand({ kind, key, value }: DecodedCommand): Need[] {
-  if (WITHOUT_KEY.has(kind)) return [];
-  if (READING.has(kind)) return [needOfKey('read', key)];
-  if (WRITING.has(kind)) return [needOfKey('write', key)];
-  return [kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN];
+function needOfCommand({ kind, key, value }: DecodedCommand): Need {
+  if (WRITING.has(kind)) return needOfKey('write', key);
+  if (READING.has(kind)) return needOfKey('read', key);
+  return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
 function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
-  const range: Need = { right: 'read', keys: { first, end } };
+  const range: Need = { right: 'read', keys: (kinds & ~OF_KEYS) === 0 ? { first, end } : ALL_KEYS };
   if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
   // A waiter for a lock names no key, but the secret id of its own request.
   const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;

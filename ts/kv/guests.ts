@@ -2,15 +2,16 @@
 import { EraftError } from '../base/errors.js';
 import { encodeError } from '../proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
-import { decodeMembersRequest } from '../proto/members.js';
+import { decodeMembersRequest, tokenOfMembersRequest } from '../proto/members.js';
 import { malformed } from '../proto/table.js';
 import type { Guest } from '../transport/network.js';
-import { type AccessPolicy, identify } from './access.js';
+import type { Access, Caller } from './access.js';
+import { FrameActs } from './frame-acts.js';
 import { needsOfFrame } from './frame-needs.js';
 import type { Requester } from './requester.js';
 
 interface Service {
-  readonly access: AccessPolicy;
+  readonly access: Access;
   handle(frame: Uint8Array, from: Requester): void;
 }
 
@@ -19,31 +20,41 @@ export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): v
   const { kind, group, request } = readFrameHeader(frame);
   const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
   if (asked?.what !== 'join') throw malformed('a question that only clients may ask');
-  const refusal = guest.node ? refusalOfNode(guest.node, asked.id) : refusalOfAnybody(service, frame);
-  if (refusal !== undefined) {
-    guest.answer(encodeError(refusal, group, request));
-    return;
-  }
+  const caller = guest.node ? asNode(service, guest.node, asked.id) : asAnybody(service, frame);
+  if (EraftError.is(caller)) guest.answer(encodeError(caller, group, request));
+  else pass(service, frame, guest, caller);
+}
+
+function pass(service: Service, frame: Uint8Array, guest: Guest, caller: Caller): void {
+  const acts = new FrameActs();
+  acts.begin(caller, frame);
   service.handle(frame, {
     get alive() {
+      if (!guest.alive) acts.abandon(); // nothing else tells that it has gone
       return guest.alive;
     },
     reply: (said) => {
-      if (said[0] !== FRAME.leader) guest.answer(said); // that is for whoever stays
+      if (said[0] === FRAME.leader) return; // that is for whoever stays
+      acts.end(said);
+      guest.answer(said);
     },
   });
 }
 
 /** A certificate lets its holder join as the node that it names, and as no other. */
-function refusalOfNode(node: number, asked: number | undefined): EraftError | undefined {
-  if (asked === node) return undefined;
+function asNode({ access }: Service, node: number, asked: number | undefined): Caller | EraftError {
+  if (asked === node) return access.ofNode(node);
   return new EraftError(
     'ERAFT_TLS',
     `the caller's certificate is that of node ${node}, and it asks to join as another`,
   );
 }
 
-function refusalOfAnybody({ access }: Service, frame: Uint8Array): EraftError | undefined {
-  const caller = identify(access, 'peer');
-  return EraftError.is(caller) ? caller : caller.refusal(needsOfFrame, frame);
+function asAnybody({ access }: Service, frame: Uint8Array): Caller | EraftError {
+  const secret = tokenOfMembersRequest(frameBody(frame));
+  const caller = access.identify({ door: 'peer', from: {}, credentials: secret ? { user: '', secret } : undefined });
+  if (EraftError.is(caller)) return caller;
+  const refusal = caller.refusal(needsOfFrame, frame);
+  caller.leave();
+  return refusal ?? caller;
 }

@@ -5,6 +5,7 @@ import type { Build } from '../base/feature-level.js';
 import { checkLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
+import { checkedToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { checkHostOptions, HOST_TIMES, type HostTimes, REPLICA_LIMITS, type ReplicaLimits } from '../host/options.js';
 import type { ClusterKind } from '../proto/members.js';
@@ -21,11 +22,14 @@ import { TcpNetwork } from '../transport/tcp-network.js';
 import type { AccessPolicy } from './access.js';
 import type { Folder, Joined, Newcomer } from './data-folder.js';
 import { foundersOf } from './founders.js';
+import type { UserOptions } from './user-desk.js';
 
 /** What a replica lives in. Each part can be another one, for tests in virtual time. */
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
+  /** The time by which tokens expire. */
+  readonly unixMs: () => number;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
   readonly build: Build;
@@ -57,7 +61,11 @@ export interface ReplicaOptions {
   readonly clientAddress?: string | undefined;
   /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
   readonly labels?: Labels | undefined;
-  /** Who is let in at its doors, and what they may do. Default: everybody, everything. */
+  /** Only users are let in at its doors. Default false. */
+  readonly auth?: boolean | undefined;
+  /** With `auth`: who shows it may do everything at this node. */
+  readonly rootToken?: string | undefined;
+  /** Without `auth`: who is let in, and what they may do. Default: everybody, everything. */
   readonly access?: AccessPolicy | undefined;
   readonly logger?: Logger | undefined;
   /** false: an idle replica does not keep the process running. Default true. */
@@ -85,6 +93,7 @@ export interface Settings {
   readonly tls: Tls | undefined;
   readonly limits: ReplicaLimits;
   readonly times: HostTimes;
+  readonly users: UserOptions;
   readonly clientAddress: string;
   readonly labels: Labels;
   readonly clock: Clock;
@@ -158,7 +167,31 @@ export function checked(o: ReplicaOptions, tls?: Tls): Settings {
   const build = o.environment?.build ?? BUILD;
   const { clientAddress = '', labels = {} } = o;
   checkLabels(labels);
-  return { id, founders, peers, listen, tls, limits, times, clientAddress, labels, clock, random, network, build };
+  return {
+    id,
+    founders,
+    peers,
+    listen,
+    tls,
+    limits,
+    times,
+    clientAddress,
+    labels,
+    clock,
+    random,
+    network,
+    build,
+    users: usersOf(o),
+  };
+}
+
+/** A root token without `auth` would look like protection, and be none. */
+function usersOf({ auth = false, rootToken, access, environment }: Partial<ReplicaOptions>): UserOptions {
+  if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
+  if (rootToken !== undefined) checkedToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
+  if (rootToken !== undefined && !auth)
+    throw new EraftError('ERAFT_CONFIG', 'a root token is given, but access control is off: add --auth (auth)');
+  return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
 }
 
 function checkIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

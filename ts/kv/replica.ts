@@ -12,7 +12,6 @@ import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
 import { worstOf } from '../tls/status.js';
 import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
-import { OPEN_TO_ALL } from './access.js';
 import { openFolder } from './data-folder.js';
 import { leave } from './departure.js';
 import { Counters, type MetricsSnapshot } from './metrics.js';
@@ -125,7 +124,7 @@ export class ReplicaNode {
         tls,
         certificates,
         replica: id,
-        access: options.access ?? OPEN_TO_ALL,
+        users: settings.users,
         founders: storage.identity.founders,
         version: build.version,
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,

@@ -1,4 +1,5 @@
 import type { Room } from '../base/room.js';
+import type { Caller } from './access.js';
 
 /** Whom the service answers: a connection, a peer that forwards, a local link. */
 export interface Requester extends Reader {
@@ -6,6 +7,8 @@ export interface Requester extends Reader {
   reply(frame: Uint8Array): void;
   /** Who takes its answers together with those of others. Absent: it does so itself. */
   readonly reader?: Reader;
+  /** Whom its door has let in. */
+  readonly caller?: Caller | undefined;
 }
 
 /** Who takes answers, at a pace of its own. */

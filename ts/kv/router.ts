@@ -29,6 +29,7 @@ import type { PlacementDesk } from './placement-desk.js';
 import { NOBODY, type Requester } from './requester.js';
 import type { Shard } from './shard.js';
 import type { StatusBoard } from './status-board.js';
+import type { UserDesk } from './user-desk.js';
 import { Views } from './views.js';
 
 /** Where frames may go. */
@@ -46,13 +47,14 @@ export interface RouterParts {
   readonly compactions: Compactions;
   readonly members: MemberDesk;
   readonly placement: PlacementDesk;
+  readonly users: UserDesk;
   readonly viewsMax: number;
   readonly viewIdleMs: number;
 }
 
 /** Frames about the cluster, whichever group they name. */
 const OF_CLUSTER: ReadonlySet<number> = new Set([
-  ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact],
+  ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
 
 const DEADLINE_MS_DEFAULT = 5_000;
@@ -213,6 +215,9 @@ export class Router {
         break;
       case FRAME.compact:
         this.#onCompact(frame, pending);
+        break;
+      case FRAME.users:
+        this.#parts.users.take(frameBody(frame), pending);
         break;
       default:
         throw malformed(`frame kind ${pending.kind}`);

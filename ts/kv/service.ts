@@ -12,6 +12,7 @@
 // and of all of them together (local-shards.ts):
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
+//   user-desk.ts  users and their tokens                      access.ts    who may do what
 import type { Bytes, OwnBytes } from '../base/bytes.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
@@ -21,7 +22,7 @@ import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Tls } from '../tls/tls.js';
 import type { Guest } from '../transport/network.js';
-import type { AccessPolicy } from './access.js';
+import type { Access } from './access.js';
 import { BackupBytes } from './backup-bytes.js';
 import { Backups } from './backups.js';
 import { Compactions } from './compactions.js';
@@ -45,11 +46,12 @@ import { Router } from './router.js';
 import { SnapshotDesk } from './snapshot-desk.js';
 import type { ClusterStatus, ReplicaStatus } from './status.js';
 import { StatusBoard } from './status-board.js';
+import { UserDesk, type UserOptions } from './user-desk.js';
 
 export type { LeaderHint } from './leader-hints.js';
 
 export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'notLeader'>, GreetingOptions {
-  readonly access: AccessPolicy;
+  readonly users: UserOptions;
   /** Of the data folder. */
   readonly founders: string;
   /** Of all ports. */
@@ -68,7 +70,7 @@ export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'no
 export class KvService implements HostService<Pending> {
   readonly replica: ReplicaId;
   /** For the doors to ask: `handle` serves whatever they let through. */
-  readonly access: AccessPolicy;
+  readonly access: Access;
   readonly snapshots: SnapshotDesk;
   readonly #bytes: BackupBytes;
   readonly #backups: Backups;
@@ -84,13 +86,13 @@ export class KvService implements HostService<Pending> {
   readonly #greetings: Greetings;
   readonly #router: Router;
   readonly #placement: PlacementDesk;
+  readonly #users: UserDesk;
   readonly #leaders: Leaders;
   readonly #atTick = new Set<() => void>();
   #closed = false;
 
   constructor(options: KvServiceOptions) {
     this.replica = options.replica;
-    this.access = options.access;
     this.snapshots = new SnapshotDesk(options.host);
     this.#options = options;
     this.#host = options.host;
@@ -117,6 +119,10 @@ export class KvService implements HostService<Pending> {
     };
     this.#greetings = new Greetings(options, this.#context, welcomed, () => this.whyNoLeader);
     this.#placement = new PlacementDesk(this.#context, options.segmentBytes);
+    this.#users = new UserDesk(this.#context, options.users, (frame, from, to) =>
+      this.#router.askPeer(frame, from, to),
+    );
+    this.access = this.#users.access;
     this.#router = new Router({
       host: options.host,
       context: this.#context,
@@ -132,6 +138,7 @@ export class KvService implements HostService<Pending> {
       compactions: this.#compactions,
       members: new MemberDesk(this.#context, this.#placement, options.founders),
       placement: this.#placement,
+      users: this.#users,
       viewsMax: options.viewsMax,
       viewIdleMs: options.viewIdleMs,
     });
@@ -302,6 +309,7 @@ export class KvService implements HostService<Pending> {
     this.#router.sweepViews();
     this.#router.lookElsewhere();
     this.#placement.tick(now);
+    this.#users.tick(now);
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
     if (this.#host.standing === 'removed') this.#leaders.lookUp(this.#shards.first);
   }

@@ -23,7 +23,7 @@ export class SystemRows implements Rows {
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
       const count = Math.min(PAGE_ROWS, limit - rows.size);
-      const answer = await this.#answer(encodeSystemScan(first, end, count, reverse), FRAME.page);
+      const answer = await answerTo(this.#ask, encodeSystemScan(first, end, count, reverse), FRAME.page);
       const { entries, more } = decodeScanPage(answer);
       let last = '';
       while (entries.next()) {
@@ -47,18 +47,23 @@ export class SystemRows implements Rows {
   }
 
   async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
-    const results = new ResultReader(await this.#answer(encodeSystemWrite(commands, absent), FRAME.written));
+    const results = new ResultReader(await answerTo(this.#ask, encodeSystemWrite(commands, absent), FRAME.written));
     if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'there is only one shard yet');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
+}
 
-  #answer(frame: Uint8Array, kind: number): Promise<Uint8Array> {
-    return new Promise((resolve, reject) => {
-      const reply = (answer: Uint8Array): void => {
-        if (answer[0] === kind) resolve(frameBody(answer.slice()));
-        else if (answer[0] === FRAME.error) reject(decodeError(frameBody(answer)));
-      };
-      this.#ask(frame, { alive: true, reply });
-    });
-  }
+/** The body of the answer, in memory of its own. @throws EraftError (rejects) what is answered instead */
+export function answerTo(
+  ask: (frame: Uint8Array, from: Requester) => void,
+  frame: Uint8Array,
+  kind: number,
+): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => {
+    const reply = (answer: Uint8Array): void => {
+      if (answer[0] === kind) resolve(frameBody(new Uint8Array(answer)));
+      else if (answer[0] === FRAME.error) reject(decodeError(frameBody(answer)));
+    };
+    ask(frame, { alive: true, reply });
+  });
 }

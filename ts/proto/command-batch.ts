@@ -40,7 +40,7 @@ export const COMMAND = {
   unchanged: 21,
 } as const;
 
-export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8 } as const;
+export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, fenced: 16 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 
 /** No key is less. */

@@ -28,6 +28,7 @@ export const FRAME = {
   shards: 11, // empty
   placement: 12, // Members
   watch: 13, // ChangeRequest
+  users: 14, // Members
   welcome: 129, // Welcome
   written: 130, // ResultBatch
   values: 131, // ReadResult
@@ -41,6 +42,7 @@ export const FRAME = {
   shardMap: 139, // ShardMap
   configuration: 140, // Members
   changes: 141, // ChangePage
+  usersReply: 142, // Members
   error: 255, // ErrorReply
 } as const;
 

@@ -68,8 +68,15 @@ const ADDRESS = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
 const VERSION = /^[\w.+-]{1,64}$/;
 const JSON_BYTES_MAX = 1024 * 1024;
 
-export function encodeMembersRequest(request: MembersRequest): Uint8Array {
-  return encodeJson(request, FRAME.members, 1, 0);
+/** @param token - of who joins at the port of the replicas, where no header can carry it */
+export function encodeMembersRequest(request: MembersRequest, token?: string): Uint8Array {
+  return encodeJson({ ...request, token }, FRAME.members, 1, 0);
+}
+
+/** It is no part of the decoded request, which is logged. @throws ERAFT_BAD_REQUEST */
+export function tokenOfMembersRequest(body: Uint8Array): string | undefined {
+  const { token } = decodeJson(body, JSON_BYTES_MAX) as { readonly token?: unknown };
+  return typeof token === 'string' ? token : undefined;
 }
 
 export function encodeMembersReply(reply: MembersReply, group: number, request: number): Uint8Array {

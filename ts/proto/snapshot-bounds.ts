@@ -19,3 +19,8 @@ export function boundsOf(begin: Uint8Array): Bounds {
   const behind = endAt + ((lengths >>> LENGTH_BITS) & lengthMask);
   return { start: header.toString('latin1', startAt, endAt), end: header.toString('latin1', endAt, behind) };
 }
+
+/** Has it the rows of the cluster, instead of keys? */
+export function isOfCluster(begin: Uint8Array): boolean {
+  return (begin[LENGTHS_AT + 3] ?? 0) >= 0x80;
+}

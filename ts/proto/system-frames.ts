@@ -1,4 +1,5 @@
 // Requests for the cluster's own rows, which the first group holds once there are several shards. Keys and values are text.
+// The row of the users is there before that, too.
 import { Builder } from 'flatbuffers';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
@@ -11,7 +12,7 @@ export type SystemCommand =
   | { readonly delete: string }
   | { readonly increment: string };
 
-const KIND = { put: 1, delete: 3, increment: 4, transact: 6, absent: 19 } as const;
+const KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
 const PAGE_BYTES = 1024 * 1024;
 
 /** Of the field `system` in the body of each kind of frame that has it. */
@@ -39,6 +40,20 @@ export function encodeSystemWrite(commands: readonly SystemCommand[], absent = '
 
 /** The whole frame. A page of the rows from `first` on that are less than `end`. @param reverse - the last ones first */
 export function encodeSystemScan(first: string, end: string, limit: number, reverse = false): Uint8Array {
+  return scanOf(first, end, limit, reverse, false);
+}
+
+/** The whole frame. A page with the row of the users, if there is one. */
+export function encodeUsersScan(keysOnly: boolean): Uint8Array {
+  return scanOf('users', '', 1, false, keysOnly);
+}
+
+/** The whole frame. Replaces the row of the users, if it has this revision. */
+export function encodeUsersWrite(revision: number, value: string): Uint8Array {
+  return framed([{ kind: KIND.users, key: '', value, number: revision }], 0);
+}
+
+function scanOf(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
   const b = new Builder(256);
   const firstAt = ScanRequest.createFirstVector(b, Buffer.from(first));
   const endAt = ScanRequest.createEndVector(b, Buffer.from(end));
@@ -46,6 +61,7 @@ export function encodeSystemScan(first: string, end: string, limit: number, reve
   ScanRequest.addFirst(b, firstAt);
   ScanRequest.addEnd(b, endAt);
   ScanRequest.addReverse(b, reverse);
+  ScanRequest.addKeysOnly(b, keysOnly);
   ScanRequest.addLimit(b, limit);
   ScanRequest.addPageBytes(b, PAGE_BYTES);
   ScanRequest.addSystem(b, true);

@@ -20,7 +20,7 @@ export type Kind = 'channel' | 'pattern';
 const PATTERNS_MAX = 4_096;
 const SUBSCRIPTION_BYTES = 512;
 /** What clients ask of a sentinel. It needs no history, nor a leader. */
-const OF_SENTINEL = /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
+export const OF_SENTINEL = /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
 /** Each with a revision of the first shard: what came before it is not for them, although this node may hear of it later. */
 type Listeners = Map<Session, number>;
@@ -100,6 +100,10 @@ export class Broker {
       const { pattern: patterns } = this.#listeners;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
         refuse(`ERR a node takes ${PATTERNS_MAX} different patterns: subscribe to channels instead`);
+      const refusal = session.caller?.refusalOfWatches(
+        names.filter((name) => !session.subscribed[kind].has(name)).length,
+      );
+      if (refusal !== undefined) throw refusal;
       return names.map((name) => this.#add(session, kind, name, since?.revision ?? 0));
     } finally {
       for (const feed of feeds) feed.release();
@@ -113,6 +117,7 @@ export class Broker {
       session.subscribed[kind].add(name);
       for (const feed of this.#feedsOf(kind, name)) feed.hold();
       this.#counts.subscriptions++;
+      session.caller?.countWatches(session.subscriptions);
       session.line.hold(SUBSCRIPTION_BYTES + name.length);
     }
     return session.subscriptions;
@@ -125,6 +130,7 @@ export class Broker {
     if (listeners?.size === 0) this.#listeners[kind].delete(name);
     for (const feed of this.#feedsOf(kind, name)) feed.release();
     this.#counts.subscriptions--;
+    session.caller?.countWatches(session.subscriptions);
     session.line.hold(-SUBSCRIPTION_BYTES - name.length);
   }
 

@@ -1,5 +1,5 @@
 // What the door knows of a command.
-import type { Need } from '../kv/access.js';
+import { ALL_KEYS, type Fence, type Need } from '../kv/access.js';
 import type { Answer, Reply } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
@@ -14,6 +14,8 @@ export type Lane = 'read' | 'write' | 'spread' | 'publish' | 'subscribe' | 'alon
 export interface Logged {
   readonly words: Words;
   readonly keys: Words;
+  /** Of a script, which can reach keys that it does not name. */
+  readonly fence?: Fence | undefined;
   /** What the door adds to a reply that is no error. */
   readonly finish?: (reply: Reply) => Answer;
 }
@@ -24,6 +26,8 @@ export interface Command {
   /** Without one it asks nothing of the store, and answers at once. */
   readonly lane?: Lane;
   readonly needs?: (words: Words) => readonly Need[];
+  /** It gets a line in the audit. */
+  readonly isAct?: true;
   /** How it runs in the state machine. With `run` as well, that is for transactions. */
   readonly logged?: (session: Session, words: Words) => Logged;
   readonly run?: (session: Session, words: Words) => Answer;
@@ -34,9 +38,8 @@ export interface Command {
 /** By name in small letters; `client|id` for a subcommand. */
 export type Commands = Readonly<Record<string, Command>>;
 
-const OPEN = new Uint8Array(0);
-export const READS_ALL = (): Need[] => [{ right: 'read', keys: { first: OPEN, end: OPEN } }];
-export const WRITES_ALL = (): Need[] => [{ right: 'write', keys: { first: OPEN, end: OPEN } }];
+export const READS_ALL = (): Need[] => [{ right: 'read', keys: ALL_KEYS }];
+export const WRITES_ALL = (): Need[] => [{ right: 'write', keys: ALL_KEYS }];
 
 export function wordAt(words: Words, at: number): Buffer {
   return words[at] ?? Buffer.alloc(0);

@@ -8,6 +8,7 @@
 // Checked: test/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import { MiB } from '../base/limits.js';
+import { clientAt } from '../tls/identity.js';
 import type { Lane } from './command.js';
 import { answer, type Call, callOf, laneOf } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
@@ -29,6 +30,7 @@ const LINGER_MS = 1_000;
 
 export class Connection implements Line {
   readonly address: string;
+  readonly certificate: string | undefined;
   /** All that is in memory for it. */
   heldBytes = 0;
   isClosed = false;
@@ -53,6 +55,7 @@ export class Connection implements Line {
 
   /** @param onHeld - it holds more than before */
   constructor(socket: Socket, shared: Shared, onHeld: () => void) {
+    this.certificate = clientAt(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
     this.#shared = shared;
@@ -60,6 +63,7 @@ export class Connection implements Line {
     this.#session = new Session(shared, this, ++shared.counts.opened);
     shared.sessions.add(this.#session);
     socket.on('data', (chunk) => {
+      if (this.#session.caller === undefined) shared.strangers.heard(this, chunk.length);
       if (this.#farewell === undefined) this.#reader.take(chunk);
       this.#work();
     });
@@ -104,6 +108,8 @@ export class Connection implements Line {
     this.#isEnding = true;
     this.#shared.broker.leaveAll(this.#session);
     this.#shared.sessions.delete(this.#session);
+    this.#shared.strangers.delete(this);
+    this.#session.caller?.leave();
     this.#due.length = 0;
     this.#socket.destroy();
   }
@@ -211,6 +217,7 @@ export class Connection implements Line {
     this.#due.push(place);
     return (reply) => {
       place.reply = reply;
+      this.#session.caller?.sent(reply.length);
       this.#unreadBytes += reply.length;
       this.hold(reply.length);
       this.#wake();

@@ -1,10 +1,11 @@
 // Which command a request is, whether it may run, and how.
+import { EraftError } from '../base/errors.js';
 import { type Command, type Lane, wordAt } from './command.js';
 import { DATA, GET, getAmongWrites } from './data.js';
 import { GREETINGS, NO_AUTH } from './greetings.js';
 import { LISTINGS } from './listing.js';
 import { PUBSUB } from './pubsub.js';
-import { type Answer, nameOf, OK, refuse, textOf, wrongArity } from './replies.js';
+import { type Answer, nameOf, OK, refuse, settled, textOf, wrongArity } from './replies.js';
 import { REQUEST_BYTES_MAX, type Words } from './request-reader.js';
 import { SCRIPTS } from './scripts.js';
 import { SENTINEL } from './sentinel.js';
@@ -16,6 +17,9 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
 );
 const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
 const BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
+/** No limit refuses them: a transaction that its client takes for begun, or for ended, must be so. */
+const FREE = new Set([...BEFORE_AUTH, 'multi', 'exec', 'discard']);
+const NO_NEEDS = (): [] => [];
 const OF_LISTENERS = new Set(['subscribe', 'psubscribe', 'unsubscribe', 'punsubscribe', 'ping', 'quit', 'reset']);
 
 export interface Call {
@@ -49,14 +53,25 @@ export function laneOf(
 /** @throws RedisError, EraftError */
 export function answer(session: Session, call: Call, lane: Lane | undefined): Answer {
   const { transaction } = session;
-  const { words } = call;
+  const { name, words } = call;
   let command: Command;
   try {
     command = admitted(session, call);
   } catch (error) {
     transaction.fail();
+    if (name === 'watch' && EraftError.is(error)) transaction.spoil(); // an EXEC may be on its way already
     throw error;
   }
+  if (command.isAct !== true) return perform(session, command, words, lane);
+  const tell = session.caller?.acts({ act: `redis.${name.replace('|', '.')}` });
+  return settled(() => perform(session, command, words, lane)).then((reply) => {
+    tell?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
+    return reply;
+  });
+}
+
+function perform(session: Session, command: Command, words: Words, lane: Lane | undefined): Answer {
+  const { transaction } = session;
   if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, words);
   if (command === GET && lane === 'write') return getAmongWrites(session, words);
   const { run, logged } = command;
@@ -69,10 +84,11 @@ export function answer(session: Session, call: Call, lane: Lane | undefined): An
 
 function admitted(session: Session, { name, command, words }: Call): Command {
   if (command === undefined) return unknown(words);
-  const { arity, needs } = command;
+  const { arity, needs = NO_NEEDS } = command;
   if (arity < 0 ? words.length < -arity : words.length !== arity) wrongArity(name);
   if (session.caller === undefined && !BEFORE_AUTH.has(name)) refuse(NO_AUTH);
-  const refusal = needs && session.caller?.refusal(needs, words);
+  const bytes = words.reduce((sum, word) => sum + word.length, 0);
+  const refusal = FREE.has(name) ? undefined : session.caller?.refusal(needs, words, bytes);
   if (refusal !== undefined) throw refusal;
   if (session.onlyListens && !OF_LISTENERS.has(name))
     refuse(

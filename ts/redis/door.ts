@@ -21,6 +21,7 @@ import { Recent } from './recent.js';
 import { Sentinel } from './sentinel.js';
 import type { RedisCounts, RedisService, Shared } from './session.js';
 import { RedisStore } from './store.js';
+import { Strangers } from './strangers.js';
 
 export type { RedisCounts, RedisService };
 
@@ -37,6 +38,8 @@ export interface RedisAddresses {
 }
 
 export interface RedisDoorOptions extends RedisAddresses {
+  /** Until AUTH, where that is needed. */
+  readonly handshakeMs: number;
   readonly connectionsMax: number;
   /** Requests, replies and subscriptions of all connections. Beyond it, the one that holds most is closed. */
   readonly heldBytesMax: number;
@@ -106,6 +109,7 @@ export class RedisDoor {
       scripts,
       cursors,
       sessions: new Set(),
+      strangers: new Strangers(this.#clock, this.#options.handshakeMs, Math.ceil(this.#options.connectionsMax / 10)),
       counts,
       pace,
       clock: this.#clock,

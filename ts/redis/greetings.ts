@@ -1,7 +1,6 @@
 // Commands about the connection and the server: what clients say before their work.
-import { EraftError } from '../base/errors.js';
 import { VERSION } from '../base/version.js';
-import { ADMIN, identify, OBSERVE } from '../kv/access.js';
+import { ADMIN, OBSERVE } from '../kv/access.js';
 import type { Command, Commands } from './command.js';
 import { demandPattern, matches } from './glob.js';
 import {
@@ -52,10 +51,10 @@ function does(arity: number, run: (session: Session, words: Words) => void): Com
 function authenticate(session: Session, given: Words): void {
   if (given.length > 2) refuse(SYNTAX);
   const [secret = '', user = 'default'] = given.map(String).reverse();
-  const caller = identify(session.shared.service.access, 'redis', { user: user === 'default' ? '' : user, secret });
-  session.caller = EraftError.is(caller)
-    ? refuse('WRONGPASS invalid username-password pair or user is disabled.')
-    : caller;
+  const refusal = session.logIn({ user: user === 'default' ? '' : user, secret });
+  if (refusal?.code === 'ERAFT_UNAUTHENTICATED')
+    refuse('WRONGPASS invalid username-password pair or user is disabled.');
+  if (refusal !== undefined) throw refusal;
 }
 
 function describe({ about }: Session, what: keyof Session['about'], word: Buffer | undefined): void {
@@ -71,7 +70,7 @@ function hello(session: Session, words: Words): Reply {
     const option = nameOf(words[at]);
     const end = at + (option === 'auth' ? 3 : 2);
     if (end > words.length || !['auth', 'setname'].includes(option))
-      refuse(`ERR Syntax error in HELLO option '${option}'`);
+      refuse(`ERR Syntax error in HELLO option '${option.slice(0, 8)}'`);
     if (option === 'auth') authenticate(session, words.slice(at + 1, end));
     else describe(session, 'name', words[at + 1]);
     at = end;
@@ -117,7 +116,7 @@ function info(session: Session, words: Words): Reply {
       eraft_version: VERSION,
       eraft_node: service.replica,
     },
-    ...(session.caller?.refusal(() => [OBSERVE], words) === undefined ? numbers : {}),
+    ...(session.caller?.may(OBSERVE) ? numbers : {}),
     Persistence: { loading: 0, aof_enabled: 1 },
     Replication: { role: 'master', connected_slaves: 0 },
     Cluster: { cluster_enabled: 0 },
@@ -205,7 +204,7 @@ export const GREETINGS: Commands = {
     needs: () => [OBSERVE],
     run: (session) => prose(session, [...session.shared.sessions].map(lineOf).join('')),
   },
-  'client|kill': { arity: 4, needs: () => [ADMIN], run: kill },
+  'client|kill': { arity: 4, needs: () => [ADMIN], isAct: true, run: kill },
   'config|get': { arity: -3, run: settings },
-  'config|set': { ...does(-4, configure), needs: () => [ADMIN] },
+  'config|set': { ...does(-4, configure), needs: () => [ADMIN], isAct: true },
 };

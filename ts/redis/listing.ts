@@ -114,7 +114,7 @@ function matching(patternOf: (words: Words) => string): Pick<Command, 'lane' | '
 }
 
 const EVERYTHING = matching(() => '*');
-const FLUSH: Command = { ...EVERYTHING, arity: -1, needs: WRITES_ALL, run: flush };
+const FLUSH: Command = { ...EVERYTHING, arity: -1, needs: WRITES_ALL, isAct: true, run: flush };
 
 export const LISTINGS: Commands = {
   keys: { ...matching((words) => textOf(words[1])), arity: 2, run: keys },

@@ -1,27 +1,31 @@
 // The commands of publishers and subscribers. For access, a channel counts as the key of that name.
 import { LIMITS } from '../base/limits.js';
 import { rangeOf } from '../client/range.js';
-import { needOfKey, OBSERVE } from '../kv/access.js';
-import { isAboutKeys, type Kind } from './broker.js';
+import { type Need, needOfKey, OBSERVE } from '../kv/access.js';
+import { isAboutKeys, type Kind, OF_SENTINEL } from './broker.js';
 import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
 import { array, bulk, bytesOf, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
 
+const KEYSPACE = '__keyspace@0__:';
 /** Nothing is ever sent to a longer one. */
-const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
+const CHANNEL_BYTES_MAX = KEYSPACE.length + LIMITS.keyBytesMax;
+
+/** The events of a key are for who may read it. Channels of one kind of event tell of all keys. */
+function needsOfSubscription(kind: Kind, name: string): Need[] {
+  if (OF_SENTINEL.test(name)) return [];
+  if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();
+  const key = name.startsWith(KEYSPACE) ? name.slice(KEYSPACE.length) : name;
+  if (kind === 'channel') return [needOfKey('read', bytesOf(key))];
+  return [{ right: 'read', keys: rangeOf({ prefix: bytesOf(prefixOf(key)) }) }];
+}
 
 function subscribes(word: string, kind: Kind): Command {
   return {
     arity: -2,
     lane: 'subscribe',
     inMulti: 'refused',
-    needs: (words) =>
-      words.slice(1).flatMap((name) => {
-        if (isAboutKeys(kind, textOf(name))) return READS_ALL();
-        return kind === 'channel'
-          ? needOfKey('read', name)
-          : { right: 'read', keys: rangeOf({ prefix: bytesOf(prefixOf(textOf(name))) }) };
-      }),
+    needs: (words) => words.slice(1).flatMap((name) => needsOfSubscription(kind, textOf(name))),
     async run(session, words) {
       const names = words.slice(1).map(textOf);
       if (kind === 'pattern') names.forEach(demandPattern);

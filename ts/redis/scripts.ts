@@ -1,9 +1,10 @@
 // EVAL and its relatives. The log gets the source each time, so no replica ever lacks a script. Names are known to the node that was
 // told them; another one says NOSCRIPT, and clients send the source again, as after a failover of Redis.
 import { createHash } from 'node:crypto';
-import { ADMIN } from '../kv/access.js';
-import { type Command, type Commands, READS_ALL, WRITES_ALL, wordAt } from './command.js';
+import { ADMIN, needOfKey, SOME_KEYS } from '../kv/access.js';
+import { type Command, type Commands, wordAt } from './command.js';
 import { array, bytesOf, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
+import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
 /** At once, before it is compiled: an EVALSHA may be right behind. */
@@ -16,15 +17,20 @@ function recall({ shared }: Session, name: Buffer): Buffer {
   return shared.scripts.get(nameOf(name)) ?? refuse('NOSCRIPT No matching script. Please use EVAL.');
 }
 
+function keysOf(words: Words): Words {
+  return words.slice(3, 3 + Math.max(0, parseInteger(words[2])));
+}
+
 function evaluates(name: 'eval' | 'eval_ro', sourceOf: typeof recall): Command {
   const word = bytesOf(name);
   return {
     arity: -3,
     lane: 'write',
-    needs: name === 'eval' ? WRITES_ALL : READS_ALL, // it can reach keys that it does not name
+    needs: (words) => (keysOf(words).length === 0 ? [SOME_KEYS] : keysOf(words).map((key) => needOfKey('read', key))),
     logged: (session, words) => ({
       words: [word, sourceOf(session, wordAt(words, 1)), ...words.slice(2)],
-      keys: words.slice(3, 3 + Math.max(0, parseInteger(words[2]))),
+      keys: keysOf(words),
+      fence: session.caller?.fence,
     }),
   };
 }
@@ -37,7 +43,7 @@ export const SCRIPTS: Commands = {
   'script|load': {
     arity: 3,
     lane: 'write',
-    needs: READS_ALL,
+    needs: () => [SOME_KEYS],
     logged(session, words) {
       remember(session, wordAt(words, 2));
       return { words, keys: [] };
@@ -50,6 +56,7 @@ export const SCRIPTS: Commands = {
   'script|flush': {
     arity: -2,
     needs: () => [ADMIN],
+    isAct: true,
     run({ shared }) {
       shared.scripts.clear();
       return OK;

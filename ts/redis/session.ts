@@ -3,7 +3,7 @@ import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { FrameService } from '../client/local-link.js';
-import { type AccessPolicy, type Caller, identify } from '../kv/access.js';
+import type { Access, Caller, Credentials } from '../kv/access.js';
 import type { ClusterStatus } from '../kv/status.js';
 import type { Broker } from './broker.js';
 import { finished, type Logged } from './command.js';
@@ -12,12 +12,13 @@ import type { Recent } from './recent.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
 import type { RedisStore } from './store.js';
+import type { Strangers } from './strangers.js';
 import { Transaction } from './transaction.js';
 
 /** The part of KvService that the door uses. */
 export interface RedisService extends FrameService {
   readonly replica: number;
-  readonly access: AccessPolicy;
+  readonly access: Access;
   /** Where clients reach this replica by its own protocol. */
   status(): { readonly address: string };
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
@@ -45,6 +46,7 @@ export interface Shared {
   readonly scripts: Recent;
   readonly cursors: Recent;
   readonly sessions: Set<Session>;
+  readonly strangers: Strangers;
   readonly counts: RedisCounts;
   readonly pace: Pace;
   readonly clock: Clock;
@@ -54,6 +56,8 @@ export interface Shared {
 /** The connection, as far as commands see it. */
 export interface Line {
   readonly address: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate: string | undefined;
   readonly isClosed: boolean;
   /** Sends something that nobody has asked for, behind the replies that are due. */
   push(message: Reply): void;
@@ -61,6 +65,8 @@ export interface Line {
   hold(bytes: number): void;
   /** Answers what is under way, and closes. */
   end(): void;
+  /** Closes at once. */
+  destroy(): void;
 }
 
 export class Session {
@@ -97,15 +103,34 @@ export class Session {
     this.transaction.discard();
     this.resp3 = false;
     this.about.name = '';
-    const caller = identify(this.shared.service.access, 'redis');
-    this.caller = EraftError.is(caller) ? undefined : caller;
+    this.caller?.leave();
+    this.caller = undefined;
+    const { certificate } = this.line;
+    const refusal = this.logIn(certificate === undefined ? undefined : { user: '', secret: '', certificate });
+    if (refusal !== undefined) this.shared.strangers.add(this.line);
+  }
+
+  /** @returns why it stays who it was */
+  logIn(credentials: Credentials | undefined): EraftError | undefined {
+    const { shared, line, caller: before } = this;
+    const visitor = { door: 'redis', from: { remote: line.address }, credentials, dismiss: () => line.end() } as const;
+    const caller = shared.service.access.identify(visitor, before);
+    if (EraftError.is(caller)) return caller;
+    if (caller.name !== before?.name) {
+      shared.broker.leaveAll(this);
+      if (this.transaction.isWatching) this.transaction.spoil();
+    }
+    this.caller = caller;
+    caller.countWatches(this.subscriptions);
+    shared.strangers.delete(line);
+    return undefined;
   }
 
   /** Has the state machine run one command. */
   async log(logged: Logged): Promise<Reply> {
-    const { words, keys } = logged;
+    const { words, keys, fence } = logged;
     const watched = this.transaction.watchedAmong(keys);
-    const result = await this.shared.store.run({ commands: [words], keys, resp3: this.resp3, watched });
+    const result = await this.shared.store.run({ commands: [words], keys, resp3: this.resp3, watched, fence });
     if (result.hasWatchedKeyChanged) this.transaction.spoil();
     return finished(logged, result.replies()[0]);
   }

@@ -6,6 +6,7 @@ import { command } from '../client/options.js';
 import type { ViewParts } from '../client/view.js';
 import { appliedWithoutResult, demandOk, WriteCall, type WriteShape } from '../client/write-call.js';
 import type { Command } from '../client/write-intake.js';
+import type { Fence } from '../kv/access.js';
 import { COMMAND, COMMAND_FLAG, FIRST_KEY } from '../proto/command-batch.js';
 import { bytesOf, type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
@@ -20,6 +21,8 @@ export interface Request {
   readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
   /** Nothing runs if one of them has changed. */
   readonly ifUnchanged?: boolean;
+  /** All is undone if one of them reaches beyond it. */
+  readonly fence?: Fence | undefined;
 }
 
 const ENDING = { done: 0, watchedKeyChanged: 1, undone: 2 } as const;
@@ -85,7 +88,7 @@ export class RedisStore extends LinkedKeyValue {
   }
 }
 
-function encode({ commands, keys, resp3, watched = [], ifUnchanged }: Request): Command[] {
+function encode({ commands, keys, resp3, watched = [], ifUnchanged, fence }: Request): Command[] {
   const parts: Command[] = [];
   for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, bytesOf(key), bytesOf(stamp)));
   // A shard is a range: with the least key and the greatest it has all.
@@ -93,8 +96,9 @@ function encode({ commands, keys, resp3, watched = [], ifUnchanged }: Request): 
   const outermost = (side: number): Buffer => possible.reduce((a, b) => (Buffer.compare(a, b) === side ? a : b));
   const key = possible.length > 0 ? outermost(-1) : (parts[0]?.key ?? FIRST_KEY);
   if (possible.length > 1) parts.push(command(COMMAND.uses, outermost(1)));
-  const flags = (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0);
-  const value = listOf(commands.map(listOf));
+  const flags =
+    (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.fenced : 0);
+  const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: Date.now() }, ...parts];
 }
 

@@ -111,7 +111,7 @@ export class Transaction {
   async exec(): Promise<Reply> {
     const queue = this.#queue ?? refuse('ERR EXEC without MULTI');
     const [watched, hasFailed, isSpoiled] = [[...this.#watched], this.#hasFailed, this.#isSpoiled];
-    const { resp3, shared } = this.#session;
+    const { resp3, shared, caller } = this.#session;
     const notRun = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
     if (hasFailed) refuse('EXECABORT Transaction discarded because of previous errors.');
@@ -119,7 +119,7 @@ export class Transaction {
     const steps = queue.map((queued) => this.#stepOf(queued));
     const logged = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];
-    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true });
+    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true, fence: caller?.fence });
     if (result.hasWatchedKeyChanged) return notRun;
     const ofLog = result.replies().reverse();
     const replies: Reply[] = [];

@@ -2,13 +2,13 @@
 import { type Clock, systemClock } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import { type Caller, identify } from '../kv/access.js';
+import type { Caller } from '../kv/access.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError, encodeLeader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, readFrameHeader } from '../proto/frame.js';
 import { CLOSE, ClientConnection, type ConnectionShared } from './connection.js';
 import { credentialsOf } from './credentials.js';
-import type { FrontConnection } from './front.js';
+import type { FrontConnection, FrontHead } from './front.js';
 import { Held, ITEM_BYTES } from './held.js';
 import type { ServerLimits } from './limits.js';
 import type { ServedLeader, ServedService } from './served.js';
@@ -80,12 +80,24 @@ export class ConnectionHub implements ConnectionShared {
   }
 
   /** Why no further connection is taken, or undefined. */
-  refusal(): { status: number; body: string } | undefined {
+  refusal(request?: FrontHead): { status: number; body: string } | undefined {
     if (this.#closing) return { status: 503, body: 'this server is stopping\n' };
     if (this.#service === undefined) return { status: 503, body: 'this replica is still recovering its data\n' };
-    if (this.#connections.size < this.limits.connectionsMax) return undefined;
+    if (this.#connections.size < this.limits.connectionsMax) return request && this.#refusalOfCaller(request);
     this.refused('ERAFT_OVERLOADED');
     return { status: 503, body: `this server has reached its limit of ${this.limits.connectionsMax} connections\n` };
+  }
+
+  /** Strangers get no WebSocket: they could send frames of megabytes, and hold a place. */
+  #refusalOfCaller(request: FrontHead): { status: number; body: string } | undefined {
+    const { remote = '', certificate } = request;
+    const caller = this.identify(
+      { remote, certificate, authorization: request.header('authorization') },
+      () => undefined,
+    );
+    if (!EraftError.is(caller)) return void caller.leave();
+    this.refused(caller.code);
+    return { status: caller.code === 'ERAFT_UNAUTHENTICATED' ? 401 : 503, body: `${caller.message}\n` };
   }
 
   open(front: FrontConnection): ClientConnection {
@@ -119,10 +131,14 @@ export class ConnectionHub implements ConnectionShared {
 
   // ---- for connections
 
-  identify({ authorization = '' }: FrontConnection): Caller | EraftError {
+  identify(
+    from: Pick<FrontConnection, 'remote' | 'authorization' | 'certificate'>,
+    dismiss: () => void,
+  ): Caller | EraftError {
     if (this.#service === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this replica is still recovering its data');
-    return identify(this.#service.access, 'websocket', credentialsOf(authorization));
+    const credentials = credentialsOf(from.authorization ?? '', from.certificate);
+    return this.#service.access.identify({ door: 'websocket', from, credentials, dismiss });
   }
 
   handle(frame: Uint8Array, from: Requester): void {

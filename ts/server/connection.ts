@@ -7,6 +7,7 @@ import type { Clock, Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
 import type { Caller } from '../kv/access.js';
+import { FrameActs } from '../kv/frame-acts.js';
 import { needsOfFrame } from '../kv/frame-needs.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
@@ -28,7 +29,7 @@ export interface ConnectionShared {
   readonly clock: Clock;
   readonly unread: Unread;
   /** Who speaks on it, or why it is not let in. */
-  identify(front: FrontConnection): Caller | EraftError;
+  identify(front: FrontConnection, dismiss: () => void): Caller | EraftError;
   /** Hands a frame to the service. */
   handle(frame: Uint8Array, from: Requester): void;
   /** The leader as it is known now, as a frame. */
@@ -55,7 +56,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #front: FrontConnection;
   #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
   /** Known from its hello on. */
-  #caller: Caller | undefined;
+  caller: Caller | undefined;
+  readonly #acts = new FrameActs();
   /** Request number to bytes of its frame. */
   readonly #inFlight = new Map<number, number>();
   #inFlightBytes = 0;
@@ -84,7 +86,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   // ---- from the front
 
   frame(bytes: Uint8Array, binary: boolean): void {
-    if (!this.alive) return;
+    if (!this.alive || this.caller?.hasLeft) return;
     if (!binary) {
       this.close(CLOSE.unsupported, 'text message: eraft speaks binary frames, see docs/protocol.md');
       return;
@@ -97,7 +99,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#count();
-    if (this.#state === 'open' && this.#caller !== undefined) this.#take(this.#caller, header, bytes);
+    if (this.#state === 'open' && this.caller !== undefined) this.#take(this.caller, header, bytes);
     else this.#greet(header, bytes);
   }
 
@@ -133,6 +135,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   closed(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
+    this.#acts.abandon();
+    this.caller?.leave();
     this.#stopTimer();
     this.#hub.ended(this, this.#inFlight.size, this.#inFlightBytes, code);
     this.#hub.unread.set(this, 0, () => undefined);
@@ -159,6 +163,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#greeted(frame, kind === FRAME.welcome);
       return;
     }
+    if (!this.#acts.end(frame) && this.caller?.hasLeft) return;
+    this.caller?.sent(frame.length);
     if (kind === FRAME.leader) this.#leaderTold = true;
     else this.#release(requestOf(frame));
     if (frame.length < LARGE_BYTES || this.#front.copies !== true) this.#put(Buffer.from(frame));
@@ -167,6 +173,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.flush(); // while the bytes are there
     }
     if (this.#leaving) this.leave();
+    if (this.caller?.hasLeft) this.#dismiss();
+  }
+
+  /** It still hears what came of its administrative acts: one of them may be the reason. */
+  #dismiss(): void {
+    if (this.#acts.isEmpty) this.close(CLOSE.policy, 'the token or the rights of this user have changed');
   }
 
   // ---- from the hub
@@ -236,12 +248,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#refuseConnection(error, CLOSE.protocol);
       return;
     }
-    const caller = this.#hub.identify(this.#front);
+    const caller = this.#hub.identify(this.#front, () => this.#dismiss());
     if (EraftError.is(caller)) {
       this.#refuseConnection(caller, CLOSE.policy);
       return;
     }
-    this.#caller = caller;
+    this.caller = caller;
     this.#state = 'greeting';
     this.#hub.handle(bytes, this);
     this.#tellLeader();
@@ -290,12 +302,16 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#overloaded(header, `${limits.bytesInFlightMax} bytes of this connection are unanswered`);
       return;
     }
-    const refusal = caller.refusal(needsOfFrame, bytes) ?? this.#hub.admit(bytes.length, this.#inFlightBytes);
+    const refusal =
+      caller.refusal(needsOfFrame, bytes, bytes.length) ??
+      (isWatch ? caller.refusalOfWatches(1) : undefined) ??
+      this.#hub.admit(bytes.length, this.#inFlightBytes);
     if (refusal !== undefined) {
       this.#answerError(header, refusal);
       return;
     }
-    if (isWatch) this.#watches.add(header.request);
+    this.#acts.begin(caller, bytes);
+    if (isWatch) caller.countWatches(this.#watches.add(header.request).size);
     this.#inFlight.set(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
     this.#hub.handle(bytes, this);
@@ -314,7 +330,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const bytes = this.#inFlight.get(request);
     if (bytes === undefined) return;
     this.#inFlight.delete(request);
-    this.#watches.delete(request);
+    if (this.#watches.delete(request)) this.caller?.countWatches(this.#watches.size);
     this.#inFlightBytes -= bytes;
     this.#hub.answered(bytes);
   }

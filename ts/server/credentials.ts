@@ -1,9 +1,9 @@
 import type { Credentials } from '../kv/access.js';
 
-/** What an Authorization header says: `Basic` (RFC 7617) or `Bearer` (RFC 6750). undefined: nothing that is understood. */
-export function credentialsOf(authorization: string): Credentials | undefined {
+/** What an Authorization header says: `Basic` (RFC 7617) or `Bearer` (RFC 6750); without one, the certificate. undefined: nothing that is understood. */
+export function credentialsOf(authorization: string, certificate?: string): Credentials | undefined {
   const [, scheme, token] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? [];
-  if (token === undefined) return undefined;
+  if (token === undefined) return certificate === undefined ? undefined : { user: '', secret: '', certificate };
   if (scheme?.toLowerCase() === 'bearer') return { user: '', secret: token };
   const [user = '', ...rest] = Buffer.from(token, 'base64').toString().split(':');
   return { user, secret: rest.join(':') };

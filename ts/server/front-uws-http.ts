@@ -33,6 +33,10 @@ export class UwsHead implements FrontRequest {
     this.#options = options;
   }
 
+  get remote(): string {
+    return this.#answer.aborted ? '' : Buffer.from(this.#response.getRemoteAddressAsText()).toString();
+  }
+
   header(name: string): string {
     return this.#headers.get(name) ?? '';
   }

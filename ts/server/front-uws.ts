@@ -159,7 +159,8 @@ class UwsFront implements Front {
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
-    const refusal = this.#handlers.refusal({ header: (name) => request.getHeader(name) });
+    const remote = Buffer.from(response.getRemoteAddressAsText()).toString();
+    const refusal = this.#handlers.refusal({ remote, header: (name) => request.getHeader(name) });
     if (refusal !== undefined) {
       response.onAborted(() => undefined);
       response

@@ -23,6 +23,10 @@ export class NodeRequest implements FrontRequest {
     this.query = query;
   }
 
+  get remote(): string {
+    return this.#request.socket.remoteAddress ?? '';
+  }
+
   header(name: string): string {
     const value = this.#request.headers[name];
     return typeof value === 'string' ? value : (value?.join(', ') ?? '');

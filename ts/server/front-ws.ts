@@ -151,7 +151,7 @@ class NodeFront implements Front {
     const path = splitUrl(request.url ?? '').path;
     const refusal =
       path === this.#options.socketPath
-        ? this.#handlers.refusal(new NodeRequest(request, this.#options))
+        ? this.#handlers.refusal(new NodeRequest(request, this.#options, clientAt(request.socket)))
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
     if (refusal !== undefined) {
       socket.end(refusalOf(refusal));

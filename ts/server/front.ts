@@ -38,6 +38,8 @@ export interface FrontOptions {
 
 /** What the head of an HTTP request says. A peer that announces two different lengths of a body is refused by the front. */
 export interface FrontRequest {
+  /** The address of the peer; empty when it has left. Valid until the response has ended. */
+  readonly remote?: string;
   /** In capitals. */
   readonly method: string;
   /** As sent, percent-encoded, without the query. */
@@ -58,6 +60,9 @@ export interface FrontRequest {
    */
   body(bytesMax: number): Promise<Uint8Array>;
 }
+
+/** What is known of a request for a WebSocket. */
+export type FrontHead = Pick<FrontRequest, 'header' | 'remote' | 'certificate'>;
 
 export type ResponseHeaders = Readonly<Record<string, string>>;
 
@@ -128,7 +133,7 @@ export interface FrontHandlers {
   /** Must send a response, sooner or later. */
   request(request: FrontRequest, response: FrontResponse): void;
   /** Before an upgrade: why it is refused, or undefined. */
-  refusal(request: Pick<FrontRequest, 'header'>): { readonly status: number; readonly body: string } | undefined;
+  refusal(request: FrontHead): { readonly status: number; readonly body: string } | undefined;
   open(connection: FrontConnection): ConnectionEvents;
 }
 

@@ -2,9 +2,10 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { REQUESTS } from '../base/tracing.js';
-import { identify } from '../kv/access.js';
+import { USERS_REQUEST_BYTES_MAX } from '../proto/users.js';
 import { credentialsOf } from './credentials.js';
 import type { FrontRequest, FrontResponse } from './front.js';
+import { audited } from './http-acts.js';
 import { demandPlace, type Exchange, type Handler, type Served, timeoutOf, VALUE_BYTES_MAX } from './http-exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH, keyRequest } from './http-key.js';
 import { needsOfRequest } from './http-needs.js';
@@ -17,6 +18,7 @@ import { changeShards, listShards } from './http-shards.js';
 import { makeSnapshot, streamSnapshot } from './http-snapshot.js';
 import { badRequest, Query } from './http-text.js';
 import { transact } from './http-transact.js';
+import { changeUsers, listUsers, whoami } from './http-users.js';
 import { forEventSource, watch } from './http-watch.js';
 import type { ServerLimits } from './limits.js';
 import type { Unread } from './unread.js';
@@ -150,23 +152,29 @@ export class HttpApi {
       const state = served === undefined ? 'this replica is still recovering its data' : 'this server is closing';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}: call again, or ask another replica`);
     }
-    const caller = identify(served.service.access, 'http', credentialsOf(request.header('authorization')));
+    if (request.path === '/ready') return ready({ served }); // probes carry no secrets
+    // A change that is under way is still answered.
+    const dismiss = isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
+    const credentials = credentialsOf(request.header('authorization'), request.certificate);
+    const caller = served.service.access.identify({ door: 'http', from: request, credentials, dismiss });
     if (EraftError.is(caller)) throw caller;
-    // A request takes its place when all of it is there: who sends slowly holds up nobody.
-    const { bodyBytesMax } = route;
-    const body = bodyBytesMax > 0 && WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
-    const refusal = caller.refusal(needsOfRequest, { request, body });
-    if (refusal !== undefined) throw refusal;
-    const { places } = route;
-    if (places !== undefined && places.taken >= places.max) {
-      throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);
-    }
-    if (places !== undefined) places.taken += 1;
-    const isCrowded = places !== undefined && 2 * places.taken > places.max;
     try {
-      return await handler({ request, body, response, served, unread: this.#unread, signal, closing, isCrowded });
+      // A request takes its place when all of it is there: who sends slowly holds up nobody.
+      const { bodyBytesMax, places } = route;
+      const body = bodyBytesMax > 0 && WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
+      const refusal = caller.refusal(
+        needsOfRequest,
+        { request, body },
+        request.path.length + request.query.length + body.length,
+      );
+      if (refusal !== undefined) throw refusal;
+      const answer = await inPlace(places, (isCrowded) =>
+        handler({ request, body, response, served, caller, unread: this.#unread, signal, closing, isCrowded }),
+      );
+      caller.sent(answer?.body.length ?? 0);
+      return answer;
     } finally {
-      if (places !== undefined) places.taken -= 1;
+      caller.leave();
     }
   }
 
@@ -197,16 +205,37 @@ function routesOf({
     [KEY_QUERY_PATH, route(key, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
+    ['/v1/users', route({ GET: listUsers, POST: audited('users', changeUsers) }, requests, USERS_REQUEST_BYTES_MAX)],
+    ['/v1/whoami', route({ GET: whoami })],
     ['/v1/scan', route({ GET: scan }, downloads)],
     ['/v1/watch', route({ GET: watch, POST: watch }, watches, VALUE_BYTES_MAX)],
-    ['/v1/snapshot', route({ GET: streamSnapshot, POST: makeSnapshot }, downloads)],
-    ['/v1/cluster/nodes', route({ GET: listNodes, POST: changeNodes }, requests)],
-    ['/v1/cluster/shards', route({ GET: listShards, POST: changeShards }, requests)],
+    [
+      '/v1/snapshot',
+      route({ GET: audited('backup', streamSnapshot), POST: audited('snapshot', makeSnapshot) }, downloads),
+    ],
+    ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
+    ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
     ['/v1/status', route({ GET: status })],
     ['/health', route({ GET: ({ served }) => health(served) })],
     ['/ready', route({ GET: ready })],
     ['/metrics', route({ GET: metrics })],
   ]);
+}
+
+/** Has it answered, in one of the places. */
+async function inPlace(
+  places: Places | undefined,
+  handle: (isCrowded: boolean) => ReturnType<Handler>,
+): Promise<Answer | undefined> {
+  if (places === undefined) return await handle(false);
+  if (places.taken >= places.max)
+    throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);
+  places.taken += 1;
+  try {
+    return await handle(2 * places.taken > places.max);
+  } finally {
+    places.taken -= 1;
+  }
 }
 
 function isGet(method: string): boolean {

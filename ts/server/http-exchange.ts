@@ -4,6 +4,8 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { Cluster } from '../client/cluster.js';
 import type { KeyValue } from '../client/key-value.js';
+import type { Users } from '../client/users.js';
+import type { Caller } from '../kv/access.js';
 import type { FrontRequest, FrontResponse, ResponseHeaders } from './front.js';
 import type { Answer } from './http-problem.js';
 import type { Query } from './http-text.js';
@@ -20,6 +22,7 @@ export interface Served {
   readonly service: ServedService;
   readonly kv: KeyValue;
   readonly cluster: Cluster;
+  readonly users: Users;
   readonly write: Writer;
   readonly idempotent: IdempotentWriter;
   status(): Promise<ClusterStatus>;
@@ -34,6 +37,7 @@ export interface Exchange {
   readonly body: Uint8Array;
   readonly response: FrontResponse;
   readonly served: Served;
+  readonly caller: Caller;
   readonly unread: Unread;
   /** Aborted when the peer leaves. */
   readonly signal: AbortSignal;
@@ -71,7 +75,8 @@ export function writerOf({ request, served }: Exchange): Writer {
 export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
 
 /** Sends a part of a response that is streamed, and waits until the peer has read enough for the next one. */
-export async function deliver({ response, unread }: Exchange, chunk: string | Uint8Array): Promise<void> {
+export async function deliver({ response, unread, caller }: Exchange, chunk: string | Uint8Array): Promise<void> {
+  caller.sent(chunk.length);
   if (response.write(chunk)) return;
   unread.set(response, chunk.length, () => response.destroy());
   await response.drained();

@@ -25,12 +25,12 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
       const writes = operations.map((operation) => needOfKey('write', operationCommand(operation).key));
       return [...when.map(({ key }) => needOfKey('read', key)), ...writes];
     }
+    case '/v1/whoami':
     case '/v1/sessions':
       return [];
     case '/v1/cluster/nodes':
     case '/v1/cluster/shards':
     case '/v1/status':
-    case '/ready':
     case '/metrics':
       return [right === 'read' ? OBSERVE : ADMIN];
     default:

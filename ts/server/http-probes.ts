@@ -10,7 +10,7 @@ export function health(served: Served | undefined): Answer {
 }
 
 /** Ready to serve: a leader is known, and this replica is in good order. */
-export function ready({ served }: Exchange): Answer {
+export function ready({ served }: Pick<Exchange, 'served'>): Answer {
   const { role } = served.service.status();
   const { id } = served.service.leader;
   const good = served.service.isLed && !['failed', 'unknown', 'blank', 'removed'].includes(role);

@@ -104,7 +104,7 @@ export function answerOf(error: unknown, repeatable = false): Answer {
   const again = status === 429 || status === 503 || (repeatable && status === 504);
   const headers: Record<string, string> = {};
   if (again) headers['Retry-After'] = RETRY_AFTER_SECONDS;
-  if (status === 401) headers['WWW-Authenticate'] = 'Basic realm="eraft"';
+  if (status === 401) headers['WWW-Authenticate'] = 'Bearer realm="eraft"';
   const body = {
     code: error.code,
     message: error.message,

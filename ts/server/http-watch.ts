@@ -21,9 +21,12 @@ const UNKNOWN_SHARDS_MAX = 64;
 const RETRY = 'retry: 500\n';
 
 export async function watch(exchange: Exchange): Promise<Answer | undefined> {
-  const { request, response, served } = exchange;
+  const { request, response, served, caller } = exchange;
   const options = watchOptions(exchange);
   if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
+  const refusal = caller.refusalOfWatches(1);
+  if (refusal !== undefined) throw refusal;
+  caller.countWatches(1);
   const over = new AbortController();
   const stops = [exchange.signal, exchange.closing].map((signal) => onAbort(signal, () => over.abort()));
   let isIdle = false;

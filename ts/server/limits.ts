@@ -8,7 +8,7 @@ export interface ServerLimits {
   readonly connectionsMax: number;
   /** Connections of every kind, silent ones too. One more is closed at once. */
   readonly socketsMax: number;
-  /** From the upgrade to a valid hello. */
+  /** From the upgrade to a valid hello; for Redis clients, to AUTH where that is needed. */
   readonly handshakeMs: number;
   /** Unanswered frames of one connection. One more is answered ERAFT_OVERLOADED. */
   readonly framesInFlightMax: number;

@@ -1,7 +1,7 @@
 // What the server needs of the replica that it serves: structural, so that a test can stand in for one.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
-import type { AccessPolicy } from '../kv/access.js';
+import type { Access } from '../kv/access.js';
 import type { MetricsSnapshot } from '../kv/metrics.js';
 import type { Requester } from '../kv/requester.js';
 import type { ClusterStatus, ReplicaStatus } from '../kv/status.js';
@@ -28,7 +28,7 @@ export interface ServedSnapshots {
 
 /** The part of KvService behind the fronts. */
 export interface ServedService {
-  readonly access: AccessPolicy;
+  readonly access: Access;
   readonly clusterId: string;
   readonly replica: number;
   readonly leader: ServedLeader;

@@ -136,6 +136,7 @@ export class Server implements AsyncDisposable {
       service,
       kv,
       cluster: kv.cluster,
+      users: kv.users,
       write: keyValueWriter(kv),
       idempotent: new IdempotentWriter(service),
       status: () => service.clusterStatus(),
@@ -192,6 +193,7 @@ async function openRedis(
     connectionsMax,
     heldBytesMax: limits.redisBytesTotalMax,
     drainMs: limits.drainMs,
+    handshakeMs: limits.handshakeMs,
     logger,
   });
   await door.listen().catch((cause) => {
@@ -223,7 +225,7 @@ function handlersOf(hub: ConnectionHub, http: HttpApi): FrontHandlers {
     request: (request, response) => http.request(request, response),
     refusal: (request) => {
       const reason = http.forbidden(request);
-      return reason === undefined ? hub.refusal() : { status: 403, body: `${reason}\n` };
+      return reason === undefined ? hub.refusal(request) : { status: 403, body: `${reason}\n` };
     },
     open: (connection) => hub.open(connection),
   };

@@ -13,6 +13,7 @@ export interface UwsRequest {
 }
 
 export interface UwsResponse {
+  getRemoteAddressAsText(): ArrayBuffer;
   writeStatus(status: string): UwsResponse;
   writeHeader(name: string, value: string): UwsResponse;
   /** @returns false: it was buffered; wait for onWritable */

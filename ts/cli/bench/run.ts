@@ -33,10 +33,10 @@ class Live {
 }
 
 /** Ends early at Ctrl-C, with the result so far. */
-export async function runBench(plan: BenchPlan, io: Io): Promise<BenchResult> {
+export async function runBench(plan: BenchPlan, io: Io, token?: string): Promise<BenchResult> {
   const clients = await Promise.all(
     Array.from({ length: plan.connections }, () =>
-      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, tls: plan.tls }),
+      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, tls: plan.tls, token }),
     ),
   );
   const live = new Live(io);

@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 import { Client } from '../../client/client.js';
-import { DEFAULT_ENDPOINTS } from '../commands/shared.js';
+import { DEFAULT_ENDPOINTS, tokenOf } from '../commands/shared.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { stopSignals } from '../hang-up.js';
 import { type Io, write } from '../io.js';
@@ -59,10 +59,16 @@ export async function runCluster(plan: ClusterPlan, io: Io): Promise<ExitCode> {
   try {
     for (const replica of replicas) replica.start();
     const up = Promise.all(replicas.map((replica) => replica.serving));
-    const leader = await Promise.race([up.then(() => waitForLeader(plans, say, giveUp.signal)), ended]);
+    const leader = await Promise.race([
+      up.then(() => waitForLeader(tokenOf({}, io), plans, say, giveUp.signal)),
+      ended,
+    ]);
     if (typeof leader === 'number') {
       rememberPorts(plan.dataDir, plans);
-      const shards = plan.shards === 1 ? 1 : await Promise.race([splitStore(endpointsOf(plans), plan.shards), ended]);
+      const shards =
+        plan.shards === 1
+          ? 1
+          : await Promise.race([splitStore(endpointsOf(plans), plan.shards, tokenOf({}, io)), ended]);
       if (typeof shards === 'number') await write(io.stdout, welcome(plan, plans, leader, shards));
     }
     reason = await ended;
@@ -159,13 +165,14 @@ function rememberPorts(dataDir: string, plans: readonly ReplicaPlan[]): void {
 
 /** Asks until a leader is known; says so when it takes long. undefined: given up. */
 async function waitForLeader(
+  token: string | undefined,
   plans: readonly ReplicaPlan[],
   say: (text: string) => void,
   giveUp: AbortSignal,
 ): Promise<number | undefined> {
   let told = Date.now();
   while (!giveUp.aborted) {
-    const leader = await askForLeader(endpointsOf(plans));
+    const leader = await askForLeader(endpointsOf(plans), token);
     if (leader !== null) return leader;
     if (Date.now() - told >= PATIENCE_MS) {
       told = Date.now();
@@ -176,16 +183,16 @@ async function waitForLeader(
   return undefined;
 }
 
-async function askForLeader(endpoints: readonly string[]): Promise<number | null> {
+async function askForLeader(endpoints: readonly string[], token: string | undefined): Promise<number | null> {
   try {
-    const client = await Client.connect(endpoints, { timeoutMs: 1_000 });
+    const client = await Client.connect(endpoints, { timeoutMs: 1_000, token });
     try {
       return (await client.status({ timeoutMs: 1_000 })).leader;
     } finally {
       await client.close({ timeoutMs: 1 });
     }
   } catch (error) {
-    if (EraftError.is(error)) return null; // not up yet
+    if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null; // not up yet
     throw error;
   }
 }

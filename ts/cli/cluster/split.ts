@@ -20,8 +20,8 @@ export function splitPoints(shards: number): string[] {
 }
 
 /** Does nothing to a store that was split before: shards are never joined, so it could only get more than that. @returns how many it has */
-export async function splitStore(endpoints: readonly string[], count: number): Promise<number> {
-  const client = await Client.connect(endpoints, { timeoutMs: PATIENCE_MS });
+export async function splitStore(endpoints: readonly string[], count: number, token?: string): Promise<number> {
+  const client = await Client.connect(endpoints, { timeoutMs: PATIENCE_MS, token });
   try {
     let { shards } = await client.cluster.shards();
     if (shards.length === 1) for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key));

@@ -59,8 +59,8 @@ async function backup(given: string, flags: BackupFlags, io: Io): Promise<ExitCo
 }
 
 function factsOf(shards: readonly InspectedSnapshot[]): string {
-  const { keys, bytes, revision } = totalOf(shards);
-  const of = shards.length === 1 ? `index ${shards[0]?.index}` : `${shards.length} shards`;
+  const { count, keys, bytes, revision } = totalOf(shards);
+  const of = shards.length === 1 ? `index ${shards[0]?.index}` : `${count} shards`;
   return `${of}, revision ${revision}, ${keys} keys, ${bytes} bytes`;
 }
 

@@ -4,7 +4,7 @@ import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workl
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import type { Action } from '../program.js';
-import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, wholeNumber, withClientFlags } from './shared.js';
+import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, tokenOf, wholeNumber, withClientFlags } from './shared.js';
 
 interface BenchFlags extends ClientFlags {
   readonly connections: string;
@@ -69,7 +69,7 @@ export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan
 async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<ExitCode> {
   const plan = planOf(workload, flags, io);
   const [{ runBench }, { renderResult }] = await Promise.all([import('../bench/run.js'), import('../bench/report.js')]);
-  const result = await runBench(plan, io);
+  const result = await runBench(plan, io, tokenOf(flags, io));
   await write(io.stdout, flags.json === true ? `${JSON.stringify(result, null, 2)}\n` : renderResult(result));
   return result.operations > 0 ? EXIT.ok : EXIT.failure;
 }

@@ -38,10 +38,11 @@ function featureLevel(conf: string): string {
 }
 
 /** What the shards of a backup have together. */
-export function totalOf(shards: readonly InspectedSnapshot[]): Record<'keys' | 'bytes' | 'revision', number> {
+export function totalOf(shards: readonly InspectedSnapshot[]): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
   const sum = (of: (shard: InspectedSnapshot) => number): number => shards.reduce((total, it) => total + of(it), 0);
   const revision = Math.max(...shards.map((shard) => shard.revision));
-  return { keys: sum(({ keys }) => keys), bytes: sum(({ bytes }) => bytes), revision };
+  const count = shards.filter(({ system }) => !system).length;
+  return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };
 }
 
 /** Only where it is not all: a backup of one shard is that of the store. */
@@ -53,9 +54,9 @@ function rangeLines({ group, start, end, system }: InspectedSnapshot): Line[] {
 }
 
 function backupText({ snapshots, missing }: InspectedBackup): string {
-  const { keys, bytes, revision } = totalOf(snapshots);
+  const { count, keys, bytes, revision } = totalOf(snapshots);
   const head = aligned([
-    ['backup', `${snapshots.length} shards, ${bytes} bytes`],
+    ['backup', `${count} shards, ${bytes} bytes`],
     ['keys', keys],
     ['revision', revision],
     ...missingLines(missing),

@@ -8,6 +8,7 @@ import { VOTERS_MAX } from '../../proto/group-conf.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
 import { UsageError } from '../exit.js';
 import { type Io, readAll } from '../io.js';
+import { secretOf } from '../secrets.js';
 
 /** The client ports of a local cluster, as `eraft cluster` opens them. */
 export const DEFAULT_ENDPOINTS = ['127.0.0.1:2460', '127.0.0.1:2461', '127.0.0.1:2462'];
@@ -19,6 +20,8 @@ export interface ClientFlags {
   readonly tlsKey?: string;
   readonly endpoints?: string;
   readonly timeout?: string;
+  readonly token?: string;
+  readonly tokenFile?: string;
 }
 
 export const TIMEOUT_MS = 5_000;
@@ -33,6 +36,8 @@ export function withClientFlags(command: Command, timeoutMs = TIMEOUT_MS): Comma
     .option('--tls-ca <path>', 'connect with TLS, trusting this authority (ERAFT_TLS_CA)')
     .option('--tls-cert <path>', 'show this certificate (ERAFT_TLS_CERT)')
     .option('--tls-key <path>', 'the key of that certificate (ERAFT_TLS_KEY)')
+    .option('--token <token>', 'say who you are (ERAFT_TOKEN); other users of this machine can see arguments')
+    .option('--token-file <path>', 'read the token from a file (ERAFT_TOKEN_FILE)')
     .option('--timeout <ms>', `give up after this many milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
 }
 
@@ -67,6 +72,11 @@ export function timeoutOf(flags: ClientFlags, io: Io, otherwise = TIMEOUT_MS): n
   return given === undefined ? otherwise : wholeNumber('--timeout', given, 1, 2 ** 31 - 1);
 }
 
+export function tokenOf({ token, tokenFile }: ClientFlags, { environment }: Io): string | undefined {
+  if ((token ?? tokenFile) !== undefined) return secretOf('--token', token, tokenFile);
+  return secretOf('--token', environment.ERAFT_TOKEN || undefined, environment.ERAFT_TOKEN_FILE || undefined);
+}
+
 /** @throws UsageError */
 export function wholeNumber(name: string, given: string, least: number, most = Number.MAX_SAFE_INTEGER): number {
   const value = /^-?\d+$/.test(given) ? Number(given) : Number.NaN;
@@ -96,7 +106,7 @@ export async function withClient<R>(
   const endpoints = endpointsOf(flags, io);
   const timeoutMs = timeoutOf(flags, io, otherwiseMs);
   const { Client } = await import('../../client/client.js');
-  const client = await Client.connect(endpoints, { timeoutMs, tls: tlsOf(flags, io) });
+  const client = await Client.connect(endpoints, { timeoutMs, tls: tlsOf(flags, io), token: tokenOf(flags, io) });
   try {
     return await work(client);
   } finally {

@@ -7,7 +7,7 @@ import type { GetOptions } from '../http-get.js';
 import { amount, type Io, tableOf, write } from '../io.js';
 import type { Action } from '../program.js';
 import { isUnusable, shardTable } from '../shard-table.js';
-import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, tokenOf, withClient, withClientFlags } from './shared.js';
 
 const HTTP_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
@@ -113,7 +113,11 @@ export function statusTable(status: ClusterStatus): string {
 
 /** Over HTTP, since a cluster that has not formed takes no clients yet. Of several answers, the one that says most. */
 async function askedOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus | undefined> {
-  const options = { timeoutMs: Math.min(timeoutOf(flags, io), HTTP_MS_MAX), tls: tlsOf(flags, io) };
+  const options = {
+    timeoutMs: Math.min(timeoutOf(flags, io), HTTP_MS_MAX),
+    tls: tlsOf(flags, io),
+    token: tokenOf(flags, io),
+  };
   const answers = await Promise.all(endpointsOf(flags, io).map((endpoint) => statusAt(endpoint, options)));
   const found = answers.flatMap((answer) => answer ?? []);
   const clusters = new Set(found.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== ''));

@@ -24,6 +24,8 @@ const plain = (value: Value): string => String(value);
 
 export const text: Kind = { placeholder: '<text>', parse: (value) => textOf(value, 'text'), show: plain };
 export const path: Kind = { placeholder: '<path>', parse: (value) => textOf(value, 'a path'), show: plain };
+/** Never shown, nor repeated in an error. */
+export const secret: Kind = { placeholder: '<token>', parse: (value) => textOf(value, 'text'), show: () => '(hidden)' };
 
 export const address: Kind = {
   placeholder: '<host:port>',

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { parse as parseToml } from 'smol-toml';
 import { nearest } from '../../base/nearest.js';
 import { UsageError } from '../exit.js';
-import type { Value } from './kinds.js';
+import { secret, type Value } from './kinds.js';
 import { flagOf, OPTIONS, type Option, variableOf } from './options.js';
 
 export interface Setting {
@@ -52,7 +52,7 @@ function setting(option: Option, given: unknown, source: string): Setting {
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);
     throw new UsageError(
-      `bad value ${JSON.stringify(given)} for ${option.name} (${source})`,
+      `bad value ${option.kind === secret ? secret.show('') : JSON.stringify(given)} for ${option.name} (${source})`,
       `it ${why}`,
       `correct it. ${option.name}: ${option.about}`,
     );
@@ -77,14 +77,14 @@ function readFile(path: string): Record<string, unknown> {
   } catch (error) {
     throw new UsageError(
       `the configuration file ${path} is not valid ${format}`,
-      reason(error),
+      reason(error).replace(/, (\.{3})?".*/, ''), // JSON.parse quotes the file, which may hold a token
       'correct it; files ending in .json are JSON, all others TOML',
     );
   }
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
     throw new UsageError(
       `the configuration file ${path} holds no options`,
-      `it must be a table, not ${JSON.stringify(content)?.slice(0, 100)}`,
+      `it must be a table, not ${Array.isArray(content) ? 'a list' : 'a single value'}`,
       'see docs/configuration.md',
     );
   }
@@ -136,6 +136,8 @@ const OTHER_VARIABLES = [
   'ERAFT_TIMEOUT_MS',
   'ERAFT_CONFIG',
   'ERAFT_TLS',
+  'ERAFT_TOKEN',
+  'ERAFT_TOKEN_FILE',
   'ERAFT_TARGET_DIR',
   'ERAFT_SEED',
   'ERAFT_SOAK',
@@ -173,6 +175,9 @@ export function printSettings(settings: Settings): string {
 
 /** The same for programs. */
 export function settingsAsJson(settings: Settings): string {
-  const entries = [...settings].map(([name, { value, source }]) => [name, { value: value ?? null, source }] as const);
+  const entries = [...settings].map(
+    ([name, { option, value = null, source }]) =>
+      [name, { value: option.kind === secret && value !== null ? secret.show(value) : value, source }] as const,
+  );
   return `${JSON.stringify(Object.fromEntries(entries), null, 2)}\n`;
 }

@@ -15,6 +15,7 @@ import {
   milliseconds,
   path,
   peers,
+  secret,
   text,
   type Value,
 } from './kinds.js';
@@ -86,6 +87,23 @@ export const OPTIONS: readonly Option[] = [
     'eraft',
     'Replicas with different names do not form a cluster. It can never be changed.',
   ),
+  general('replica', 'auth', flag, false, 'Access control: only users are let in, by their tokens or certificates.'),
+  general(
+    'replica',
+    'rootTokenFile',
+    path,
+    undefined,
+    'With `auth`: a file with at least 32 random characters. Who shows them as a token may do everything at this node.',
+  ),
+  general('replica', 'rootToken', secret, undefined, 'The same without a file.'),
+  general(
+    'replica',
+    'joinTokenFile',
+    path,
+    undefined,
+    'A file with the token of an administrator, for `join`. Default: the root token.',
+  ),
+  general('replica', 'joinToken', secret, undefined, 'The same without a file.'),
   general('replica', 'listen', address, '127.0.0.1:2460', 'The address for clients. Port 0: the system chooses one.'),
   general(
     'replica',

@@ -1,5 +1,6 @@
 // From settings to the options of the replica and of its server.
 import type { Labels } from '../../base/labels.js';
+import { ROOT_TOKEN_LENGTH_MIN } from '../../base/token.js';
 import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
 import type { FrontChoice } from '../../server/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
@@ -9,6 +10,7 @@ import { checkTls, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { checkExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
+import { secretOf } from '../secrets.js';
 import type { Peers, Value } from './kinds.js';
 import type { Settings } from './load.js';
 import { flagOf } from './options.js';
@@ -19,6 +21,9 @@ export interface ServeConfig {
   readonly mustExist: boolean;
   readonly peers: Peers;
   readonly join: string | undefined;
+  readonly auth: boolean;
+  readonly rootToken: string | undefined;
+  readonly joinToken: string | undefined;
   readonly clusterName: string;
   readonly listen: HostPort;
   readonly peerListen: string | undefined;
@@ -43,12 +48,18 @@ export function serveConfig(settings: Settings): ServeConfig {
   const id = Number(value('id'));
   const peers = (value('peers') ?? {}) as Peers;
   const [redisListen, redisAdvertise] = ['redisListen', 'redisAdvertise'].map((name) => value(name)?.toString());
+  const secret = (name: string, lengthMin?: number): string | undefined =>
+    secretOf(flagOf(name), value(name)?.toString(), value(`${name}File`)?.toString(), lengthMin);
+  const rootToken = secret('rootToken', ROOT_TOKEN_LENGTH_MIN);
   const config: ServeConfig = {
     id,
     dataDir: String(value('dataDir')),
     mustExist: value('mustExist') === true,
     peers,
     join: value('join') as string | undefined,
+    auth: value('auth') === true,
+    rootToken,
+    joinToken: secret('joinToken') ?? rootToken,
     clusterName: String(value('clusterName')),
     listen: parseHostPort(String(value('listen'))),
     peerListen: (value('peerListen') as string | undefined) ?? peers[id],

@@ -106,12 +106,16 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
     const replica = await ReplicaNode.open({
       dir: config.dataDir,
       mustExist: config.mustExist,
-      ...(config.join === undefined ? { id: config.id, peers: config.peers } : { join: joining(config.join, logger) }),
+      ...(config.join === undefined
+        ? { id: config.id, peers: config.peers }
+        : { join: joining(config.join, config.joinToken, logger) }),
       clusterName: config.clusterName,
       ...(config.peerListen === undefined ? {} : { peerListen: config.peerListen }),
       tls,
       clientAddress: config.advertise ?? server.address,
       labels: config.labels,
+      auth: config.auth,
+      rootToken: config.rootToken,
       logger,
       storage: config.storage,
       limits: config.limits,
@@ -126,15 +130,21 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   }
 }
 
-function joining(endpoints: string, logger: Logger): (newcomer: Newcomer, tls?: Tls) => Promise<Joined> {
+function joining(
+  endpoints: string,
+  token: string | undefined,
+  logger: Logger,
+): (newcomer: Newcomer, tls?: Tls) => Promise<Joined> {
   return async (newcomer, tls) => {
     logger.info(`asking ${endpoints} to take this replica in (--join)`);
     try {
-      return await askToJoin(endpoints, newcomer, tls);
+      return await askToJoin(endpoints, newcomer, tls, token);
     } catch (cause) {
       if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
-      const advice =
-        '--join must name a running replica of the cluster, at the address that clients use (its --listen), or other replicas (its --peer-listen)';
+      const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
+      const advice = isDenied
+        ? 'Give the token of an administrator: --join-token-file'
+        : '--join must name a running replica of the cluster, at the address that clients use (its --listen), or other replicas (its --peer-listen)';
       throw new EraftError(cause.code, `${endpoints} did not take this replica in: ${cause.message}. ${advice}`, {
         cause,
       });

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { Room } from '../../base/room.js';
-import { type Caller, identify, OBSERVE } from '../../kv/access.js';
+import { type Caller, OBSERVE } from '../../kv/access.js';
 import { needsOfFrame } from '../../kv/frame-needs.js';
 import type { ReplicaNode } from '../../kv/replica.js';
 import type { Requester } from '../../kv/requester.js';
@@ -106,7 +106,7 @@ class Visitor implements Requester {
       socket.resume();
       if (this.alive) node.service.resume();
     });
-    const caller = identify(node.service.access, 'shared');
+    const caller = node.service.access.identify({ door: 'shared', from: {} });
     if (EraftError.is(caller)) {
       this.tell({ what: 'end', error: refusalOf(caller) });
       socket.end();

@@ -1,0 +1,76 @@
+// What an operator types.
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { hashOfToken } from '../../ts/proto/users.js';
+import { eraft } from '../cli/run.js';
+import { freePort } from '../cluster/ports.js';
+import { Server } from '../cluster/server.js';
+import { TEST_MS, withFolder } from '../embed/folder.js';
+import { ROOT_TOKEN } from './guarded.js';
+
+test(
+  'users outlive SIGKILL, a new root token is the way back in, and no token is on the disk',
+  { timeout: TEST_MS },
+  () =>
+    withFolder(async (folder) => {
+      const [port, peerPort, data, file] = [
+        await freePort(),
+        await freePort(),
+        join(folder, 'data'),
+        join(folder, 'root'),
+      ];
+      const start = (): Promise<Server> =>
+        Server.start(data, port, peerPort, '--auth', '--root-token-file', file, '--segment-bytes', '16MiB');
+      const as = (token: string, line: string) =>
+        eraft(line.split(' '), {
+          env: { ERAFT_TOKEN: token, ERAFT_ENDPOINTS: `127.0.0.1:${port},127.0.0.1:1`, ERAFT_TIMEOUT_MS: '30000' },
+        });
+      writeFileSync(file, `${ROOT_TOKEN}\n`);
+      let server = await start();
+      try {
+        const token = (
+          await as(ROOT_TOKEN, 'user add app --write a/ --read b/ --expires 1d --watches 5')
+        ).stdout.trim();
+        await server.says(/"act":"users.issue".*"outcome":"ok","user":"root"/);
+        await server.stop('SIGKILL');
+        const files = readdirSync(data, { recursive: true }).map((name) => join(data, String(name)));
+        const isStored = (text: string): boolean =>
+          files.some((path) => statSync(path).isFile() && readFileSync(path).includes(text));
+        assert.deepEqual([token, ROOT_TOKEN, hashOfToken(token)].map(isStored), [false, false, true]);
+        writeFileSync(file, `another-${ROOT_TOKEN}`);
+        server = await start();
+        assert.match(
+          (await as('', `user list --token-file ${file}`)).stdout,
+          /app +write "a\/", read "b\/" +watches=5 +\w{12} \(until/,
+        );
+        assert.match((await as(ROOT_TOKEN, 'status')).stderr, /ERAFT_UNAUTHENTICATED/);
+        assert.equal((await as(token, 'put a/1 x')).code, 0);
+      } finally {
+        await server.stop();
+      }
+    }),
+);
+
+test('neither the printed configuration nor an error shows a token', { timeout: TEST_MS }, () =>
+  withFolder(async (cwd) => {
+    const token = `SECRET${ROOT_TOKEN}`;
+    writeFileSync(join(cwd, 'broken.json'), `{"rootToken": ${token}}`);
+    writeFileSync(join(cwd, 'list.toml'), `rootToken = ["${token}"]`);
+    const lines = {
+      [`serve --print-config --auth --root-token ${token}`]: 0,
+      [`serve --print-config --json --join-token ${token}`]: 0,
+      'serve --auth --root-token SECRET': 2,
+      'serve --config broken.json': 2,
+      'serve --config list.toml': 2,
+      [`get a --token-file ${token}`]: 2,
+      [`get a --token ${token}\r\nHost:x`]: 2,
+    };
+    for (const [line, expected] of Object.entries(lines)) {
+      const { code, stdout, stderr } = await eraft(line.split(' '), { cwd });
+      assert.equal(code, expected, line);
+      assert.doesNotMatch(stdout + stderr, /SECRET/);
+    }
+  }),
+);

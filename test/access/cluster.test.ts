@@ -1,0 +1,125 @@
+// Users through the life of a cluster.
+import assert from 'node:assert/strict';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Client } from '../../ts/client.js';
+import { Store } from '../../ts/index.js';
+import { encodeHello } from '../../ts/proto/control-frames.js';
+import { FRAME } from '../../ts/proto/frame.js';
+import { encodeJson } from '../../ts/proto/json-frames.js';
+import { hashOfToken } from '../../ts/proto/users.js';
+import { eraft } from '../cli/run.js';
+import { freePort } from '../cluster/ports.js';
+import { storesTest } from '../embed/stores.js';
+import { Messages } from '../server/fronts.js';
+import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from './guarded.js';
+
+const ANYWHERE = { listen: '127.0.0.1:0' };
+const addressOf = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+
+/** As soon as the node has read its users. */
+async function statusAt(address: string | undefined, token?: string): Promise<number> {
+  for (;;) {
+    const { status } = await fetch(`http://${address}/v1/whoami`, { method: 'HEAD', headers: bearer(token) });
+    if (status !== 503) return status;
+  }
+}
+
+storesTest('access control is turned on node by node under writes, and holds without a majority', async (open, dir) => {
+  const peers = { 1: await addressOf(), 2: await addressOf(), 3: await addressOf() };
+  const endpoints = [await addressOf(), await addressOf(), await addressOf()];
+  const start = async (i: number, auth: boolean): Promise<Store> => {
+    const store = await open({ ...SMALL, dir: join(dir, `${i}`), id: i + 1, peers, auth });
+    await store.serve({ listen: endpoints[i] ?? '' });
+    return store;
+  };
+  const stores = await Promise.all([start(0, false), start(1, false), start(2, false)]);
+  const token = await tokenOf(stores[0], 'app', { write: ['n'] });
+  await using client = await Client.connect(endpoints, { token, timeoutMs: 30_000 });
+  let isWriting = true;
+  const writer = (async () => {
+    for (let count = 1; isWriting; count++) assert.equal((await client.increment('n')).value, count);
+  })();
+  for (const i of [0, 1, 2] as const) {
+    assert.equal(await statusAt(endpoints[i]), 200);
+    await stores[i].close();
+    stores[i] = await start(i, true);
+    assert.equal(await statusAt(endpoints[i]), 401);
+    await stores[i].get('n');
+  }
+  isWriting = false;
+  await writer;
+
+  await Promise.all(stores.flatMap(({ users, id }) => ['a', 'b', 'c'].map((name) => users.add(name + id, {}))));
+  assert.equal((await stores[0].users.list()).length, 10, 'changes that meet undo none');
+  const brief = await stores[0].users.issue('app');
+  for (const address of endpoints) while ((await statusAt(address, brief.token)) !== 200);
+  await stores[1].users.revoke('app', brief.id);
+  for (const address of endpoints) while ((await statusAt(address, brief.token)) !== 401);
+
+  const { revision } = await stores[0].put('n', 'last');
+  await stores[0].get('n', { consistency: 'stale', minRevision: revision });
+  await Promise.all(stores.map((store) => store.close()));
+  await start(0, true);
+  assert.deepEqual([await statusAt(endpoints[0], token), await statusAt(endpoints[0], brief.token)], [200, 401]);
+  assert.equal(await client.as('utf8', 'utf8').get('n', { consistency: 'stale' }), 'last');
+});
+
+guardedTest('a change that comes again does not bring a revoked token back', async ({ store, port, address }) => {
+  await store.users.add('ada', {});
+  const socket = await Messages.open(port, '/v1/ws', bearer(ROOT_TOKEN));
+  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  await socket.next();
+  const hash = hashOfToken('token');
+  const issue = async (): Promise<number> => {
+    socket.send(encodeJson({ what: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
+    while ((await socket.next())[0] !== FRAME.usersReply);
+    return await statusAt(address, 'token');
+  };
+  assert.equal(await issue(), 200);
+  await store.users.revoke('ada', hash.slice(0, 12));
+  assert.equal(await issue(), 401);
+});
+
+for (const isSplit of [false, true]) {
+  storesTest(
+    `users outlive snapshot, join, restore and recovery: ${isSplit ? 'several shards' : 'one shard'}`,
+    async (open, dir) => {
+      const at = (name: string) => ({ ...SMALL, dir: join(dir, name), auth: true });
+      const first = await open({ ...at('first'), listen: await addressOf() });
+      const [admin, gone] = [await tokenOf(first, 'admin', { admin: true }), await tokenOf(first, 'gone', {})];
+      for (const key of ['a', 'z']) await first.put(key, 'x');
+      if (isSplit) await first.cluster.split('m');
+      await first.users.remove('gone');
+      const check = async (store: Store): Promise<string> => {
+        const { address } = await store.serve(ANYWHERE);
+        const keys: string[] = [];
+        for await (const { key } of store.as('utf8', 'utf8').scan()) keys.push(key);
+        assert.deepEqual(keys, ['a', 'z']);
+        assert.deepEqual(
+          await Promise.all([admin, gone, undefined].map((token) => statusAt(address, token))),
+          [200, 401, 401],
+        );
+ return address;
+      };
+      await writeFile(join(dir, 'backup'), first.backup());
+      assert.match(
+        (await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')])).stdout,
+        /restored 2 keys/,
+      );
+      const restored = await open({ ...at('restored'), listen: await addressOf() });
+      const address = await check(restored);
+      if (isSplit) await restored.cluster.split('k');
+
+      // The log of a restored store does not have the users: they come by a snapshot, and are read without a leader.
+      const joined = { ...at('joiner'), listen: await addressOf() };
+      const joiner = await open({ ...joined, join: address, joinToken: admin });
+      await check(joiner);
+      await joiner.ready();
+      await Promise.all([joiner.close(), restored.close(), first.close()]);
+      assert.equal(await statusAt((await (await open(joined)).serve(ANYWHERE)).address, admin), 200);
+      await Store.recover({ dir: join(dir, 'first'), confirm: () => true, force: true });
+      await check(await open(at('first')));
+    },
+  );
+}

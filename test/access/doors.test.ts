@@ -1,0 +1,235 @@
+// Every door, with every kind of key that must not open it.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { infoOf } from '../../ts/base/feature-level.js';
+import { BUILD } from '../../ts/base/version.js';
+import { askToJoin } from '../../ts/embed/joining.js';
+import { CHANGE, encodeChangeRequest } from '../../ts/proto/change-frames.js';
+import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
+import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
+import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
+import { encodeUsersScan, encodeUsersWrite } from '../../ts/proto/system-frames.js';
+import { hashOfToken } from '../../ts/proto/users.js';
+import { freePort } from '../cluster/ports.js';
+import { heard, typed } from '../redis/doors.js';
+import { FRONTS, Messages } from '../server/fronts.js';
+import {
+  bearer,
+  FORBIDDEN,
+  type Guarded,
+  guardedTest,
+  HOUR_MS,
+  ROOT_TOKEN,
+  SMALL,
+  tokenOf,
+  UNKNOWN,
+} from './guarded.js';
+
+const READERS = ['reader', 'writer', 'admin'];
+const WRITERS = ['writer', 'admin'];
+const MONITORS = ['monitor', 'admin'];
+const ADMINS = ['admin'];
+const HTTP = {
+  'PUT /v1/kv/a/1 x': WRITERS,
+  'POST /v1/transact {"ops":[{"delete":"a/2"}]}': WRITERS,
+  'GET /v1/kv/a/1': READERS,
+  'GET /v1/scan?prefix=a/': READERS,
+  'HEAD /v1/watch?prefix=a/': READERS,
+  'GET /v1/scan': ADMINS,
+  'GET /metrics': MONITORS,
+  'GET /v1/status': MONITORS,
+  'GET /v1/cluster/nodes': MONITORS,
+  'GET /v1/cluster/shards': MONITORS,
+  'POST /v1/cluster/nodes?op=lead&id=1': ADMINS,
+  'GET /v1/snapshot': ADMINS,
+  'GET /v1/users': ADMINS,
+  'POST /v1/users?op=issue&name=admin': ADMINS,
+  'GET /v1/whoami': [...READERS, 'monitor', 'other'],
+};
+
+/** Those that are no good would be an administrator's. */
+async function keysOf({ store, passTime }: Guarded) {
+  await store.put('a/1', 'x');
+  const good = {
+    reader: await tokenOf(store, 'reader', { read: ['a/'] }),
+    writer: await tokenOf(store, 'writer', { write: ['a/'] }),
+    other: await tokenOf(store, 'other', { write: ['b/'] }),
+    monitor: await tokenOf(store, 'monitor', { monitor: true }),
+    admin: await tokenOf(store, 'admin', { admin: true }),
+  };
+  const expired = await store.users.issue('admin', { ttlMs: HOUR_MS });
+  const revoked = await store.users.issue('admin');
+  await store.users.revoke('admin', revoked.id);
+  passTime(HOUR_MS);
+  return { good, bad: [undefined, `${good.admin}x`, hashOfToken(good.admin), expired.token, revoked.token] };
+}
+
+for (const server of FRONTS) {
+  guardedTest(
+    `HTTP and WebSocket let each do what its role says, and strangers nothing: ${server}`,
+    async (node) => {
+      const { good, bad } = await keysOf(node);
+      for (const [request, allowed] of Object.entries(HTTP)) {
+        for (const token of bad) assert.equal((await node.ask(token, request)).status, 401, request);
+        for (const [name, token] of Object.entries(good))
+          assert.equal(
+            (await node.ask(token, request)).status,
+            allowed.includes(name) ? 200 : 403,
+            `${name} ${request}`,
+          );
+      }
+      for (const probe of ['GET /health', 'GET /ready']) assert.equal((await node.ask(undefined, probe)).status, 200);
+      for (const token of bad) await assert.rejects(node.client(token), UNKNOWN);
+      assert.equal(await Messages.refused(node.port), 401);
+      for (const [name, token] of Object.entries(good)) {
+        const kv = await node.client(token);
+        assert.equal((await kv.users.whoami()).name, name);
+        const calls: [string[], () => Promise<unknown>][] = [
+          [WRITERS, () => kv.put('a/1', 'x')],
+          [READERS, () => kv.get('a/1')],
+          [READERS, () => kv.watch({ prefix: 'a/', initial: true })[Symbol.asyncIterator]().next()],
+          [MONITORS, () => kv.status()],
+          [ADMINS, () => kv.cluster.lead(1)],
+          [ADMINS, () => buffer(kv.backup())],
+          [ADMINS, () => kv.users.list()],
+          [ADMINS, () => kv.users.update(name, { admin: true })],
+        ];
+        for (const [allowed, call] of calls)
+          await (allowed.includes(name) ? call() : assert.rejects(call(), FORBIDDEN, `${name} ${call}`));
+      }
+      const acts = node.lines.filter(({ message }) => message === 'audit');
+      assert.deepEqual(
+        acts.map(({ door, act }) => `${door} ${act}`),
+        [
+          ...['http nodes.lead', 'http backup', 'http users.issue'],
+          ...['websocket nodes.lead', 'websocket backup', 'websocket users.update'],
+        ],
+      );
+      for (const { user, outcome, remote } of acts)
+        assert.deepEqual([user, outcome, remote], ['admin', 'ok', '127.0.0.1']);
+      const slip = await node.ask(good.admin, `POST /v1/users?op=revoke&name=admin&id=${good.admin}`);
+      const told = JSON.stringify([node.lines, await node.store.users.list(), String(slip.body)]);
+      for (const token of [...Object.values(good), ...bad.slice(1)]) assert.ok(!told.includes(String(token)));
+    },
+    { server },
+  );
+}
+
+guardedTest('only an administrator has a node join, at either port', async (node, open, dir) => {
+  const { good, bad } = await keysOf(node);
+  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', again: false, ...infoOf(BUILD) };
+  const attempts = [node.address, node.peerAddress].flatMap((at) => [
+    ...bad.map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), UNKNOWN)),
+    ...[good.writer, good.monitor].map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), FORBIDDEN)),
+  ]);
+  await Promise.all(attempts);
+  const listen = `127.0.0.1:${await freePort()}`;
+  await open({ ...SMALL, dir: join(dir, 'joiner'), listen, join: node.peerAddress, joinToken: good.admin });
+  assert.ok(node.lines.some(({ act, user, door }) => act === 'nodes.join' && user === 'admin' && door === 'peer'));
+  assert.ok(!JSON.stringify(node.lines).includes(good.admin));
+});
+
+guardedTest('Redis: each may do what its role says, and strangers nothing', async (node) => {
+  const { good, bad } = await keysOf(node);
+  for (const token of [...bad, '""', `reader ${good.admin}`])
+    assert.match(
+      await typed(node.redisPort, 'get a/1', `auth ${token}`, `hello 3 auth default ${token}`, 'get a/1'),
+      /^-NOAUTH.* -WRONGPASS.* -WRONGPASS.* -NOAUTH/,
+    );
+  const commands = {
+    'set a/1 x': WRITERS,
+    'publish a/news x': WRITERS,
+    'get a/1': READERS,
+    'keys a/*': READERS,
+    'scan 0 match a/*': READERS,
+    'subscribe a/news __keyspace@0__:a/1': READERS,
+    'eval "return 1" 0': [...READERS, 'other'],
+    'client list': MONITORS,
+    'keys a*': ADMINS,
+    dbsize: ADMINS,
+    'psubscribe __keyspace@0__:a*': ADMINS,
+    'psubscribe __keyspace@*__:a/*': ADMINS,
+    'subscribe __keyevent@0__:set': ADMINS,
+    'pubsub channels': ADMINS,
+    'script flush': ADMINS,
+  };
+  for (const [command, allowed] of Object.entries(commands)) {
+    for (const [name, token] of Object.entries(good))
+      assert.match(
+        await typed(node.redisPort, `auth ${name} ${token}`, command),
+        allowed.includes(name) ? /^\+OK [^-]/ : /^\+OK -NOPERM/,
+        `${name} ${command}`,
+      );
+  }
+  assert.deepEqual(
+    node.lines.flatMap(({ act }) => act ?? []),
+    ['redis.script.flush'],
+  );
+  const subscriber = node.redis(good.reader);
+  await subscriber.psubscribe('__keyspace@0__:a/*');
+  const events = heard(subscriber, 1);
+  for (const key of ['b/1', 'a/1']) await node.store.put(key, 'y');
+  assert.deepEqual(await events, ['__keyspace@0__:a/1 set']);
+  const asAnother = [`hello 3 auth admin ${good.admin}`, 'subscribe secret', `auth ${good.other}`, 'client info'];
+  assert.match(await typed(node.redisPort, ...asAnother), / sub=0 /);
+});
+
+guardedTest('a script reaches no further than its user, and leaves nothing behind when it tries', async (node) => {
+  for (const key of ['ours/1', 'theirs']) await node.store.put(key, 'x');
+  const redis = node.redis(await tokenOf(node.store, 'ada', { write: ['my/'], read: ['ours/'] }));
+  const calls =
+    'get theirs,exists nothing,keys *,set ours/1 y,del ours/1,expire ours/1 9,rename ours/1 my/2,copy theirs my/2,publish ours/c m,flushall';
+  for (const call of calls.split(',')) {
+    const args = [
+      "redis.call('set', 'my/1', 1) return {pcall(redis.call, unpack(ARGV))}",
+      0,
+      ...call.split(' '),
+    ] as const;
+    await assert.rejects(redis.eval(...args), /NOPERM/, call);
+    await assert.rejects(
+      redis
+        .multi()
+        .eval(...args)
+        .exec(),
+      /NOPERM/,
+      call,
+    );
+  }
+  assert.deepEqual(await node.redis(ROOT_TOKEN).keys('*'), ['ours/1', 'theirs']);
+  assert.equal(await redis.eval("return redis.call('copy', 'ours/1', KEYS[1])", 1, 'my/1'), 1);
+});
+
+guardedTest('ranges, pinned views, the history and the row of the users show nothing beyond a prefix', async (node) => {
+  for (const key of ['a', 'a/1', 'a/2', 'a0']) await node.store.put(key, 'x');
+  const token = await tokenOf(node.store, 'ada', { write: ['a/', { base64: '/w==' }] });
+  const kv = await node.client(token);
+  for (const range of [{ prefix: 'a' }, { gte: 'a/' }, { lt: 'a0' }, { gte: 'a/', lte: 'a0' }])
+    await assert.rejects(kv.deleteRange(range), FORBIDDEN);
+  for (const key of ['a', 'a0']) await assert.rejects(kv.get(key), FORBIDDEN);
+  await kv.deleteRange({ gte: Uint8Array.of(0xff) });
+  await assert.rejects(node.store.users.add('eve', { read: [{ base64: '?' }] }), { code: 'ERAFT_BAD_REQUEST' });
+
+  const socket = await Messages.open(node.port, '/v1/ws', bearer(token));
+  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
+  const answerTo = async (frame: Uint8Array): Promise<Uint8Array> => {
+    writeFrameHeader(frame, 0, frame[0] ?? 0, 1, 1, 30_000);
+    socket.send(frame);
+    return frameBody(await socket.next());
+  };
+  const own = { first: Buffer.from('a/'), end: Buffer.from('a0'), keysOnly: false, pageBytes: 1_000 };
+  const scan = { ...own, linearizable: true, minRevision: 0, reverse: false, limit: 1, snapshot: SNAPSHOT.open };
+  const watch = { ...own, cluster: '', group: 1, position: 0, unsent: Buffer.alloc(0), waits: false };
+  const { snapshot } = decodeScanPage(await answerTo(encodeScanRequest(scan)));
+  const forged = [
+    encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
+    encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
+    encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.turn }),
+    encodeUsersScan(false),
+    encodeUsersWrite(0, '{}'),
+  ];
+  for (const frame of forged) assert.equal(decodeError(await answerTo(frame)).code, FORBIDDEN.code);
+  await node.store.deleteRange({ gte: '' });
+  assert.equal((await node.store.users.list()).length, 1);
+});

@@ -1,0 +1,89 @@
+// What one user, and what strangers, can take of a node.
+import assert from 'node:assert/strict';
+import type { Socket } from 'node:net';
+import { test } from 'node:test';
+import { systemClock } from '../../ts/base/clock.js';
+import { Allowance } from '../../ts/kv/allowance.js';
+import { typed } from '../redis/doors.js';
+import { Messages, raw } from '../server/fronts.js';
+import { bearer, guardedTest, HOUR_MS, ROOT_TOKEN, tokenOf } from './guarded.js';
+
+const closed = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
+
+test('a rate is kept over time, and rest saves up no more than a second', () => {
+  let now = 0;
+  const allowance = new Allowance(
+    'ada',
+    { requestsPerSecond: 10 },
+    { ...systemClock({ keepAlive: false }), now: () => now },
+  );
+  const takenAfter = (ms: number): number => {
+    now += ms;
+    let taken = 0;
+    for (; allowance.refusal() === undefined; taken++) allowance.spend(1, 0);
+    return taken;
+  };
+  assert.deepEqual([0, 0, 500, HOUR_MS].map(takenAfter), [10, 0, 5, 10]);
+});
+
+guardedTest('requests and bytes count over all doors, for one user alone', async (node) => {
+  await node.store.put('large', 'x'.repeat(1_000_000));
+  const keys = Array.from({ length: 1_000 }, String);
+  const uses = [
+    [{ requestsPerSecond: 2 }, async (token: string) => (await node.client(token)).getMany(keys)],
+    [{ bytesPerSecond: 1_000 }, async (token: string) => (await node.client(token)).get('large')],
+    [{ bytesPerSecond: 1_000 }, (token: string) => node.ask(token, 'GET /v1/scan')],
+    [{ bytesPerSecond: 1_000 }, (token: string) => typed(node.redisPort, `auth ${token}`, 'get large')],
+  ] as const;
+  for (const [i, [limits, useUp]] of uses.entries()) {
+    const token = await tokenOf(node.store, `user${i}`, { read: [''], limits });
+    await useUp(token); // the share of many minutes
+    assert.equal((await node.ask(token, 'GET /v1/kv/a')).status, 429);
+    assert.match(
+      await typed(node.redisPort, `auth ${token}`, 'watch a', 'multi', 'exec'),
+      /-TRYAGAIN .*PerSecond.* \+OK \*-1$/,
+    );
+  }
+});
+
+guardedTest('connections and watches count over all doors, and are given back', async (node) => {
+  const single = await tokenOf(node.store, 'single', { read: [''], limits: { connections: 1 } });
+  const client = await node.client(single);
+  assert.equal((await node.ask(single, 'GET /v1/whoami')).status, 429);
+  assert.equal(await Messages.refused(node.port, '/v1/ws', bearer(single)), 503);
+  assert.match(await typed(node.redisPort, `auth ${single}`), /^-TRYAGAIN/);
+  await client.close();
+  while ((await node.ask(single, 'GET /v1/whoami')).status !== 200);
+  assert.equal(await typed(node.redisPort, `auth ${single}`, `auth ${single}`), '+OK +OK');
+
+  const watcher = await tokenOf(node.store, 'watcher', { read: [''], limits: { watches: 1 } });
+  const redis = node.redis(watcher);
+  await assert.rejects(redis.subscribe('a', 'b'), /watches is 1/);
+  await redis.subscribe('a');
+  assert.equal((await node.ask(watcher, 'GET /v1/watch')).status, 429);
+  await redis.unsubscribe('a');
+  const kv = await node.client(watcher);
+  const change = kv.watch({ key: 'a' })[Symbol.asyncIterator]().next();
+  while (await redis.subscribe('a').catch(() => false)) await redis.unsubscribe('a');
+  await Promise.all([node.store.put('a', 'x'), change]);
+  await redis.subscribe('a');
+});
+
+guardedTest(
+  'Redis: strangers give way to each other, and may not send much',
+  async (node) => {
+    const known = node.redis(ROOT_TOKEN);
+    await known.ping();
+    const first = closed(await raw(node.redisPort));
+    const second = await raw(node.redisPort);
+    await first;
+    second.write(`*2\r\n$4\r\nauth\r\n$1000000\r\n${'x'.repeat(200_000)}`);
+    await closed(second);
+    assert.equal(await known.set('a', 'x'.repeat(1_000_000)), 'OK');
+  },
+  { limits: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
+);
+
+guardedTest('Redis: a silent stranger is sent away', async (node) => void (await closed(await raw(node.redisPort))), {
+  limits: { handshakeMs: 1 },
+});
