@@ -108,6 +108,7 @@ export class Shards implements ChannelUser, Awaiting {
       });
       this.#searches.add(search);
       this.#parts.pending.add(search, signal);
+      this.ask(); // a local link has answered before anybody waited
     });
   }
 
