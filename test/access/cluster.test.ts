@@ -100,7 +100,7 @@ for (const isSplit of [false, true]) {
           await Promise.all([admin, gone, undefined].map((token) => statusAt(address, token))),
           [200, 401, 401],
         );
- return address;
+        return address;
       };
       await writeFile(join(dir, 'backup'), first.backup());
       assert.match(
