@@ -7,6 +7,7 @@ import { addBench } from './commands/bench.js';
 import { addCert } from './commands/cert.js';
 import { addCluster } from './commands/cluster.js';
 import { addCompletion } from './commands/completion.js';
+import { addDoctor } from './commands/doctor.js';
 import { addInspect } from './commands/inspect.js';
 import { addNode } from './commands/node.js';
 import { addReads } from './commands/reads.js';
@@ -49,6 +50,7 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
   addWrites(program, io, run);
   addWatch(program, io, run);
   addStatus(program, io, run);
+  addDoctor(program, io, run);
   addNode(program, io, run);
   addShard(program, io, run);
   addCert(program, io, run);

@@ -1,4 +1,5 @@
 import { EraftError } from '../base/errors.js';
+import { FRAME } from '../proto/frame.js';
 import { decodeForward, encodeForward, firstNumber, PEER_FRAME } from '../proto/peer-frames.js';
 import { copyOf } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -58,7 +59,7 @@ export class Forwards {
     if (pending.isWatch) this.#watches.add(request);
     pending.fate = 'in-doubt';
     pending.discharge();
-    counters.forwarded++;
+    if (pending.kind !== FRAME.status) counters.forwarded++;
     host.sent();
     return true;
   }

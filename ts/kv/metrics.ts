@@ -54,6 +54,7 @@ export class Counters {
   proposedBytes = 0;
   leaderChanges = 0;
   reads = 0;
+  readKeys = 0;
   readRounds = 0;
   scans = 0;
   forwarded = 0;
@@ -109,6 +110,7 @@ export interface MetricsSnapshot extends SnapshotCounts {
   readonly appliedRecords: number;
   readonly leaderChanges: number;
   readonly reads: number;
+  readonly readKeys: number;
   readonly readRounds: number;
   readonly scans: number;
   readonly forwarded: number;

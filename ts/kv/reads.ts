@@ -1,5 +1,6 @@
 import { EraftError } from '../base/errors.js';
 import type { Group } from '../host/group.js';
+import type { ReadHead } from '../proto/read-batch.js';
 import { copyOf } from '../proto/table.js';
 import type { KvContext } from './context.js';
 import type { Expiry } from './expiry.js';
@@ -57,10 +58,11 @@ export class Reads {
     return !isOpen && this.#asked.size + this.#confirmed.length === 0 && this.#waits.isEmpty;
   }
 
-  /** A ReadBatch, valid only during the call. `minRevision`: 0 for linearizable ones, which see all there is. */
-  takeRead(body: Uint8Array, linearizable: boolean, minRevision: number, pending: Pending): void {
+  /** A ReadBatch, valid only during the call. Linearizable ones see all there is, whatever their `minRevision`. */
+  takeRead(body: Uint8Array, { linearizable, minRevision, keys }: ReadHead, pending: Pending): void {
     if (!this.#admit(pending, body.length)) return;
     this.#context.counters.reads++;
+    this.#context.counters.readKeys += keys;
     if (linearizable) this.#put(this.#ofTurn(), body, pending);
     else if (this.#has(minRevision)) this.#put(this.#staleOfTurn(), body, pending);
     else {

@@ -20,6 +20,7 @@ import { checked, folderOf, type ReplicaOptions, tlsOf } from './replica-options
 import { KvService, type LeaderHint } from './service.js';
 import { shardsHere } from './shard-list.js';
 import type { ReplicaRole } from './status.js';
+import { VitalSigns } from './vital-signs.js';
 
 export type { Joined, Newcomer } from './data-folder.js';
 export type { Environment, ReplicaOptions } from './replica-options.js';
@@ -127,6 +128,9 @@ export class ReplicaNode {
         users: settings.users,
         founders: storage.identity.founders,
         version: build.version,
+        vitals: options.environment?.clock
+          ? undefined
+          : new VitalSigns({ host, clock, counters, storage, dir: options.dir }),
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
         viewsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
         viewIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,

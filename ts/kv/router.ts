@@ -245,9 +245,9 @@ export class Router {
 
   #onRead(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const body = frameBody(frame);
-    const { linearizable, minRevision } = decodeReadHead(body);
-    if (linearizable) this.#toLeader(frame, pending, shard, () => shard.reads.takeRead(body, true, 0, pending));
-    else shard.reads.takeRead(body, false, minRevision, pending);
+    const head = decodeReadHead(body);
+    if (head.linearizable) this.#toLeader(frame, pending, shard, () => shard.reads.takeRead(body, head, pending));
+    else shard.reads.takeRead(body, head, pending);
   }
 
   /** A page of a pinned view needs no round: what it shows was settled when the view was opened, wherever that was. */
@@ -340,7 +340,7 @@ export class Router {
   #onStatus(pending: Pending): void {
     const { group, request } = pending;
     const answer = (status: unknown): void => pending.reply(encodeStatusReply(JSON.stringify(status), group, request));
-    if (pending.isForeign) answer(this.#parts.board.own());
+    if (pending.isForeign) answer(this.#parts.board.measured());
     else void this.#parts.board.cluster(this.#halfOf(pending)).then(answer);
   }
 }

@@ -18,6 +18,7 @@ import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
 import { FEATURE, type Hello } from '../proto/control-frames.js';
+import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Tls } from '../tls/tls.js';
@@ -47,6 +48,7 @@ import { SnapshotDesk } from './snapshot-desk.js';
 import type { ClusterStatus, ReplicaStatus } from './status.js';
 import { StatusBoard } from './status-board.js';
 import { UserDesk, type UserOptions } from './user-desk.js';
+import type { VitalSigns } from './vital-signs.js';
 
 export type { LeaderHint } from './leader-hints.js';
 
@@ -56,6 +58,8 @@ export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'no
   readonly founders: string;
   /** Of all ports. */
   readonly certificates: ReadonlySet<Tls>;
+  /** undefined in virtual time, where nothing of the real machine may show. */
+  readonly vitals: VitalSigns | undefined;
   /** Of its log. */
   readonly segmentBytes: number;
   /** Pinned views that the storage holds at once. */
@@ -320,7 +324,7 @@ export class KvService implements HostService<Pending> {
       return;
     }
     const { request, deadlineMs } = decodeForward(head);
-    this.#options.counters.forwardedIn++;
+    if (frame[0] !== FRAME.status) this.#options.counters.forwardedIn++;
     this.#router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
   }
 

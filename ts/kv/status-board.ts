@@ -87,6 +87,12 @@ export class StatusBoard {
     };
   }
 
+  /** As it stands in the status of the cluster. */
+  measured(): ReplicaStatus {
+    const vitals = this.#down ? undefined : this.#o.vitals?.read();
+    return { ...this.own(), ...(vitals && { vitals }) };
+  }
+
   /** Whoever asks while the replicas are being asked gets the same answer, unless that may come too late. */
   cluster(timeoutMs: number): Promise<ClusterStatus> {
     const by = this.#o.clock.now() + timeoutMs;
@@ -103,8 +109,8 @@ export class StatusBoard {
   async #askAll(timeoutMs: number): Promise<ClusterStatus> {
     const { host, replica } = this.#o;
     const others = host.membership.ids.filter((id) => id !== replica);
-    const replies = await Promise.all(others.map((id) => this.#statusOf(id, timeoutMs)));
-    const replicas = [this.own(), ...replies].sort((a, b) => a.id - b.id);
+    const replies = await Promise.all(others.map((id) => this.#withClock(id, timeoutMs)));
+    const replicas = [this.measured(), ...replies].sort((a, b) => a.id - b.id);
     const { leader } = host.group.node;
     const { cluster: clusterId, conf } = host.membership;
     const isSplit = host.atlas.find(host.group.id)?.system === true;
@@ -113,6 +119,7 @@ export class StatusBoard {
     return {
       clusterId,
       leader: leader === 0 ? null : leader,
+      answeredBy: replica,
       featureLevel: conf.level.number,
       replicas,
       learners,
@@ -153,6 +160,16 @@ export class StatusBoard {
       });
   }
 
+  /** It has read its clock between question and answer. Only what lies outside of that time counts, so delays raise no alarm. */
+  async #withClock(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
+    const { vitals } = this.#o;
+    const askedMs = vitals?.timeMs ?? 0;
+    const status = await this.#statusOf(id, timeoutMs);
+    const itsMs = status.vitals?.timeMs;
+    if (vitals === undefined || itsMs === undefined) return status;
+    return { ...status, clockAheadMs: itsMs - Math.min(Math.max(itsMs, askedMs), vitals.timeMs) };
+  }
+
   #statusOf(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
     const { host } = this.#o;
     const silent = unreachable(id, host.clientAddressOf(id), host.membership.addressOf(id));
@@ -175,7 +192,7 @@ function troubleWith({ by, code, why }: Trouble): Pick<PeerStatus, 'refused' | '
 
 function read(frame: Uint8Array, otherwise: ReplicaStatus): ReplicaStatus {
   try {
-    return JSON.parse(decodeStatusReply(frameBody(frame))) as ReplicaStatus;
+    return (JSON.parse(decodeStatusReply(frameBody(frame))) as ReplicaStatus | null) ?? otherwise;
   } catch {
     return otherwise;
   }

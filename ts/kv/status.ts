@@ -1,4 +1,5 @@
 import type { PeerStatus, ReplicaRole, ShardStatus } from '../proto/status.js';
+import type { Vitals } from '../proto/vitals.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { TlsStatus } from '../tls/status.js';
 
@@ -40,6 +41,8 @@ export interface ReplicaStatus {
   readonly tls?: TlsStatus;
   readonly problem?: string;
   readonly peers: readonly PeerStatus[];
+  readonly vitals?: Vitals;
+  readonly clockAheadMs?: number;
   /** The client's types allow newer replicas to say more. */
   readonly [more: string]: unknown;
 }
@@ -48,6 +51,7 @@ export interface ClusterStatus {
   /** '' until the cluster has formed. */
   readonly clusterId: string;
   readonly leader: ReplicaId | null;
+  readonly answeredBy?: ReplicaId;
   readonly featureLevel: number;
   readonly replicas: readonly ReplicaStatus[];
   /** Those of them that do not vote. */

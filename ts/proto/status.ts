@@ -2,6 +2,7 @@
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
 import { malformed } from './table.js';
+import type { Vitals } from './vitals.js';
 
 /**
  * What a replica is doing. `blank`: it has never taken part and asks its peers before it does. `unknown`: the cluster
@@ -71,6 +72,9 @@ export interface ReplicaStatus {
   /** Why it does not take part, or what else its operator should know. */
   readonly problem?: string;
   readonly peers?: readonly PeerStatus[];
+  readonly vitals?: Vitals;
+  /** Its clock is ahead of that of the replica that answered by at least so much; negative: behind. */
+  readonly clockAheadMs?: number;
   /** Newer replicas say more. */
   readonly [more: string]: unknown;
 }
@@ -100,6 +104,8 @@ export interface ClusterStatus {
   readonly clusterId: string;
   /** The leader's replica id; null: none is known. */
   readonly leader: number | null;
+  /** The replica that was asked. */
+  readonly answeredBy?: number;
   /** In force, as far as the replica that answered knows. docs/upgrades.md */
   readonly featureLevel?: number;
   readonly replicas: readonly ReplicaStatus[];

@@ -1,0 +1,32 @@
+// Numbers as people read them. The page uses this too, so it needs nothing of Node.
+
+export function amount(bytes: number | undefined): string {
+  if (bytes === undefined) return '-';
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+  const power = bytes < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(bytes) / 10));
+  const value = bytes / 1024 ** power;
+  return `${power === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[power]}`;
+}
+
+export function duration(ms: number): string {
+  if (ms < 10) return `${Number(ms.toPrecision(2))} ms`;
+  if (ms < 1_000) return `${Math.round(ms)} ms`;
+  if (ms < 100_000) return `${Number((ms / 1_000).toPrecision(2))} s`;
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
+  return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} hours` : `${Math.round(ms / 86_400_000)} days`;
+}
+
+/** "1 shard", "1,200 shards". */
+export function counted(count: number, one: string, many = `${one}s`): string {
+  return `${count.toLocaleString('en-US')} ${count === 1 ? one : many}`;
+}
+
+const NAMED_MAX = 8;
+
+/** "node 1", "nodes 1, 2 and 3". Of many, the first ones. */
+export function named(noun: string, ids: readonly number[]): string {
+  if (ids.length === 1) return `${noun} ${ids[0]}`;
+  const first = ids.slice(0, Math.min(NAMED_MAX, ids.length - 1));
+  const rest = ids.length - first.length;
+  return `${noun}s ${first.join(', ')} and ${rest === 1 ? ids.at(-1) : `${rest} more`}`;
+}

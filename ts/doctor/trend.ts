@@ -1,0 +1,67 @@
+// The last hour of a cluster: a point for each two statuses that follow each other.
+import type { ClusterStatus } from '../proto/status.js';
+import type { Vitals } from '../proto/vitals.js';
+
+export const POINT_EVERY_MS = 5_000;
+export const TREND_MS = 3_600_000;
+
+/** Of all nodes that have answered. null: nothing was measured. */
+export interface Point {
+  readonly timeMs: number;
+  readonly writesPerSecond: number | null;
+  readonly readsPerSecond: number | null;
+  readonly writeMsP50: number | null;
+  readonly writeMsP99: number | null;
+  /** Of the node that has most. */
+  readonly logBytes: number;
+  readonly storeBytes: number;
+}
+
+export function pointOf(timeMs: number, before: ClusterStatus | undefined, { replicas }: ClusterStatus): Point {
+  const pairs = replicas.flatMap(({ id, vitals: now }) => {
+    const old = before?.replicas.find((node) => node.id === id)?.vitals;
+    return now && old?.startedMs === now.startedMs && old.uptimeMs < now.uptimeMs ? [{ old, now }] : [];
+  });
+  const sum = (of: (now: Vitals, old: Vitals) => number): number =>
+    pairs.reduce((all, { now, old }) => all + of(now, old), 0);
+  const rate = (what: 'writes' | 'reads'): number | null =>
+    pairs.length === 0
+      ? null
+      : short(sum((now, old) => (1000 * (now[what] - old[what])) / (now.uptimeMs - old.uptimeMs)));
+  const { bounds = [], counts = [] } = pairs[0]?.now.writeSeconds ?? {};
+  const added = counts.map((_, i) =>
+    sum((now, old) => (now.writeSeconds.counts[i] ?? 0) - (old.writeSeconds.counts[i] ?? 0)),
+  );
+  return {
+    timeMs,
+    writesPerSecond: rate('writes'),
+    readsPerSecond: rate('reads'),
+    writeMsP50: quantileMs(0.5, bounds, added),
+    writeMsP99: quantileMs(0.99, bounds, added),
+    logBytes: Math.max(0, ...replicas.map(({ logBytes = 0 }) => logBytes)),
+    storeBytes: Math.max(0, ...replicas.map(({ storeBytes = 0 }) => storeBytes)),
+  };
+}
+
+/** The last hour of both, in order. If the clock was set back, the newer points replace those that now lie ahead. */
+export function extended(points: readonly Point[], newer: readonly Point[]): readonly Point[] {
+  const [first, last] = [newer[0], newer.at(-1)];
+  if (first === undefined || last === undefined) return points;
+  const kept = points.filter(({ timeMs }) => timeMs < first.timeMs && timeMs >= last.timeMs - TREND_MS);
+  return [...kept, ...newer].slice(-1 - TREND_MS / POINT_EVERY_MS);
+}
+
+/** Takes the observations of a bucket to be spread evenly in it. */
+function quantileMs(share: number, bounds: readonly number[], counts: readonly number[]): number | null {
+  let rank = share * counts.reduce((all, count) => all + count, 0);
+  for (const [i, count] of counts.entries()) {
+    const low = bounds[i - 1] ?? 0;
+    if (count > 0 && rank <= count) return short(1000 * (low + (((bounds[i] ?? low) - low) * rank) / count));
+    rank -= count;
+  }
+  return null;
+}
+
+function short(value: number): number {
+  return Number(value.toPrecision(4));
+}
