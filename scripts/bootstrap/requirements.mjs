@@ -81,6 +81,12 @@ async function checkRedisCli() {
   return [gap('redis-cli', 'npm test speaks to eraft with it', 'apt-get install redis-tools', ['redis-tools'])];
 }
 
+async function checkChromium() {
+  if ((await probe(process.env.CHROMIUM || 'chromium', ['--version'])) !== undefined) return [];
+  const why = 'npm test opens the page in it (CHROMIUM names another program)';
+  return [gap('Chromium', why, 'apt-get install chromium', ['chromium', 'fonts-dejavu-core'])];
+}
+
 async function checkCompiler() {
   const compiler = process.env.CXX || 'c++';
   const source = '#include <concepts>\n#include <span>\nstatic_assert(std::integral<int>);\nint main() { return 0; }\n';
@@ -176,6 +182,7 @@ export async function findGaps({ native, tests }) {
     checkCompiler(),
     checkLibclang(),
     checkDisk(),
+    tests ? checkChromium() : [],
     tests ? checkRustTools() : [],
     tests ? checkPrometheus() : [],
     tests ? checkDeploymentTools() : [],

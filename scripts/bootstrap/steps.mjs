@@ -14,6 +14,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { withLock } from './lock.mjs';
+import { bundlePage } from './page.mjs';
 import {
   ADDON,
   BUILD,
@@ -38,6 +39,8 @@ const TYPESCRIPT_SOURCES = [
   'ts',
   'test',
   'bench',
+  'page',
+  'scripts/bootstrap/page.mjs',
   'native/index.d.ts',
 ];
 
@@ -97,7 +100,9 @@ export async function compileTypeScript() {
   const wanted = fingerprint(TYPESCRIPT_SOURCES);
   if (readText(join(STAMPS, 'typescript')) === wanted) return 'up to date';
   rmSync(join(STAMPS, 'typescript'), { force: true });
-  await run(process.execPath, [join(ROOT, 'node_modules/typescript/bin/tsc'), '-p', '.'], { cwd: ROOT });
+  await bundlePage();
+  for (const project of ['.', 'page'])
+    await run(process.execPath, [join(ROOT, 'node_modules/typescript/bin/tsc'), '-p', project], { cwd: ROOT });
   writeStamp('typescript', wanted);
   return '';
 }

@@ -117,6 +117,13 @@ describe('the packages of a release', () => {
     assert.equal(await node(folder, 'serve.mjs'), `200\n${PRINTED}`);
   });
 
+  test('bring the page', async () => {
+    const serve = `const { address } = await store.serve({ listen: '127.0.0.1:0' });
+      for (const path of ['/', '/page.js']) console.log((await fetch('http://' + address + path, { method: 'HEAD' })).status);`;
+    await writeFile(join(folder, 'page.mjs'), ESM.replace('await store.put', `${serve} await store.put`));
+    assert.equal(await node(folder, 'page.mjs'), `200\n200\n${PRINTED}`);
+  });
+
   test('simulate a copy of the ledger', async () => {
     await cp(join(ROOT, 'examples/ledger'), join(folder, 'ledger'), { recursive: true });
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: '1' };

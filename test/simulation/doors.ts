@@ -56,6 +56,7 @@ export class Doors {
       write: keyValueWriter(kv),
       idempotent: new IdempotentWriter(watched, random),
       status: () => service.clusterStatus(),
+      trend: () => [],
       metrics: async () => ({ type: 'text/plain', text: '' }),
     });
   }

@@ -11,7 +11,8 @@ import { KEY_PATH, KEY_QUERY_PATH, keyRequest } from './http-key.js';
 import { needsOfRequest } from './http-needs.js';
 import { changeNodes, listNodes } from './http-nodes.js';
 import { forbidden } from './http-origin.js';
-import { health, metrics, ready, status } from './http-probes.js';
+import { PageFiles } from './http-page.js';
+import { health, metrics, ready, status, trend } from './http-probes.js';
 import { type Answer, answerOf, HttpProblem, json } from './http-problem.js';
 import { scan } from './http-scan.js';
 import { changeShards, listShards } from './http-shards.js';
@@ -54,6 +55,7 @@ export class HttpApi {
   readonly #logger: Logger;
   readonly #loopback: boolean;
   readonly #routes: ReadonlyMap<string, Route>;
+  readonly #page = new PageFiles();
   #served: Served | undefined;
   readonly #closing = new AbortController();
   #idle: (() => void) | undefined;
@@ -84,7 +86,7 @@ export class HttpApi {
 
   /** Why a browser page of another site must not get through, or undefined. */
   forbidden(request: Pick<FrontRequest, 'header'>): string | undefined {
-    return forbidden(request, this.#loopback);
+    return forbidden(request, this.#loopback, () => this.#served?.service.status().address ?? '');
   }
 
   /** Refuses new requests, and waits at most `drainMs` for those that are being answered. */
@@ -143,6 +145,7 @@ export class HttpApi {
     const reason = this.forbidden(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
     if (request.path === '/health' && isGet(request.method)) return health(this.#served);
+    if (this.#page.has(request.path) && isGet(request.method)) return this.#page.answer(request);
     const route = this.#route(request.path);
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw notAllowed(request.method, route);
@@ -215,6 +218,7 @@ function routesOf({
     ],
     ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
     ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
+    ['/v1/trend', route({ GET: trend }, requests)],
     ['/v1/status', route({ GET: status })],
     ['/health', route({ GET: ({ served }) => health(served) })],
     ['/ready', route({ GET: ready })],

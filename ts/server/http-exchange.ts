@@ -5,6 +5,7 @@ import { LIMITS } from '../base/limits.js';
 import type { Cluster } from '../client/cluster.js';
 import type { KeyValue } from '../client/key-value.js';
 import type { Users } from '../client/users.js';
+import type { Point } from '../doctor/trend.js';
 import type { Caller } from '../kv/access.js';
 import type { FrontRequest, FrontResponse, ResponseHeaders } from './front.js';
 import type { Answer } from './http-problem.js';
@@ -26,6 +27,8 @@ export interface Served {
   readonly write: Writer;
   readonly idempotent: IdempotentWriter;
   status(): Promise<ClusterStatus>;
+  /** The last hour. */
+  trend(): readonly Point[];
   /** The text of /metrics, and its content type. */
   metrics(): Promise<{ readonly type: string; readonly text: string }>;
 }

@@ -8,6 +8,8 @@ import { conditionFailed, type Write } from './http-writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
+/** A value has the origin of the page: no browser may take it for a script, a style or a document. */
+const NO_CODE = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
 const NUMBER_BYTES_MAX = 1_024;
 
 export async function keyRequest(exchange: Exchange): Promise<Answer> {
@@ -46,7 +48,7 @@ async function get(exchange: Exchange): Promise<Answer> {
     ...(minRevision === undefined ? {} : { minRevision }),
   });
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', null, 'there is no such key');
-  const headers = { ETag: `"${entry.revision}"`, 'Content-Type': 'application/octet-stream' };
+  const headers = { ETag: `"${entry.revision}"`, ...NO_CODE };
   const known = request.header('if-none-match');
   if (known.split(',').some((tag) => tag.trim() === headers.ETag)) return { status: 304, headers, body: '' };
   return { status: 200, headers, body: entry.value };

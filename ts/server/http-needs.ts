@@ -31,6 +31,7 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
     case '/v1/cluster/nodes':
     case '/v1/cluster/shards':
     case '/v1/status':
+    case '/v1/trend':
     case '/metrics':
       return [right === 'read' ? OBSERVE : ADMIN];
     default:

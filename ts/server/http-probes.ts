@@ -30,3 +30,11 @@ export async function status({ request, served }: Exchange): Promise<Answer> {
   new Query(request.query, []);
   return json(200, await served.status());
 }
+
+export function trend({ request, served }: Exchange): Answer {
+  const after = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
+  return json(
+    200,
+    served.trend().filter(({ timeMs }) => timeMs > after),
+  );
+}

@@ -2,8 +2,9 @@
 //
 // In:   a host, a port, later a replica (ts/kv). Out: its KvService for WebSocket clients, its KeyValue for HTTP, metrics.
 // Not:  Raft, storage, what a frame's body means: frames are counted, bounded and handed on.
-// May import: ts/redis, ts/kv, ts/client and below. uWebSockets.js and ws are touched in front-*.ts alone.
+// May import: ts/redis, ts/kv, ts/doctor, ts/client and below. uWebSockets.js and ws are touched in front-*.ts alone.
 // Start here, then connection.ts (one client), http-api.ts (paths), front.ts (the two implementations below).
+import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
@@ -25,6 +26,7 @@ import { IdempotentWriter } from './idempotent-writer.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from './limits.js';
 import { Metrics } from './metrics.js';
 import type { ServedReplica } from './served.js';
+import { TrendRecorder } from './trend-recorder.js';
 
 export type { FrontChoice } from './fronts.js';
 export { SERVER_LIMITS, type ServerLimits } from './limits.js';
@@ -59,6 +61,7 @@ export class Server implements AsyncDisposable {
   readonly #logger: Logger;
   #redis: RedisDoor | undefined;
   #kv: KeyValue | undefined;
+  #trend: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
   private constructor(host: string, front: Front, hub: ConnectionHub, http: HttpApi, logger: Logger) {
@@ -131,6 +134,8 @@ export class Server implements AsyncDisposable {
       unread,
       logger: this.#logger,
     });
+    const trend = new TrendRecorder(() => service.clusterStatus(), systemClock({ keepAlive: false }), this.#logger);
+    this.#trend = trend;
     this.#kv = kv;
     this.#http.serve({
       service,
@@ -140,6 +145,7 @@ export class Server implements AsyncDisposable {
       write: keyValueWriter(kv),
       idempotent: new IdempotentWriter(service),
       status: () => service.clusterStatus(),
+      trend: () => trend.points,
       metrics: () => metrics.read(),
     });
     this.#hub.serve(service);
@@ -172,6 +178,7 @@ export class Server implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
+    this.#trend?.stop();
     this.#front.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
     await this.#kv?.close();

@@ -214,6 +214,8 @@ function welcome(plan: ClusterPlan, plans: readonly ReplicaPlan[], leader: numbe
 eraft: ${plans.length} nodes are running${shards === 1 ? '' : ` with ${shards} shards`}, node ${leader} is the leader
 ${lines.join('\n')}
 
+See it in a browser: http://${endpoints[0]}/
+
 Try, in another terminal:
   npx eraft put greeting hello${where}
   npx eraft get greeting${where}

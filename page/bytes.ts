@@ -1,0 +1,58 @@
+// Keys and values are any bytes. What cannot be seen or typed is written \xNN, and a backslash \\: so the text leads back to the bytes.
+import type { JsonBytes } from '../ts/base/bytes.js';
+
+/** Controls, marks of direction, characters without width, unusual spaces, and spaces at the ends. */
+const UNSEEN = /[\p{C}\p{Default_Ignorable_Code_Point}]|(?! )\p{Z}|^ | $/gu;
+
+const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
+const hex = (bytes: Iterable<number>, before: string): string =>
+  Array.from(bytes, (byte) => before + byte.toString(16).padStart(2, '0')).join('');
+
+export function bytesOf(json: JsonBytes): Uint8Array {
+  return typeof json === 'string' ? utf8(json) : Uint8Array.from(atob(json.base64), (char) => char.charCodeAt(0));
+}
+
+export function jsonOf(bytes: Uint8Array): JsonBytes {
+  return { base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')) };
+}
+
+export function spelt(json: JsonBytes): string {
+  if (typeof json === 'string') return json.replaceAll('\\', '\\\\').replace(UNSEEN, (char) => hex(utf8(char), '\\x'));
+  return atob(json.base64)
+    .replaceAll('\\', '\\\\')
+    .replace(/[^!-~]/g, (char) => hex([char.charCodeAt(0)], '\\x'));
+}
+
+/** The reverse of `spelt`. */
+export function typed(text: string): Uint8Array {
+  const parts = text.split(/(\\\\|\\x[\da-fA-F]{2})/).flatMap((part, i) => {
+    if (i % 2 === 0) return [...utf8(part)];
+    return part === '\\\\' ? 0x5c : Number.parseInt(part.slice(2), 16);
+  });
+  return Uint8Array.from(parts);
+}
+
+/** A multiple of 4, so that base64 can be cut there. */
+const PREVIEW_LENGTH = 160;
+
+export function preview(json: JsonBytes): string {
+  const whole = typeof json === 'string' ? json : json.base64;
+  const start = whole.slice(0, PREVIEW_LENGTH);
+  return spelt(typeof json === 'string' ? start : { base64: start }) + (start === whole ? '' : '…');
+}
+
+/** Does a text area give it back as it is? It changes carriage returns, and hides other controls. */
+export function isPlainText(json: JsonBytes): json is string {
+  return typeof json === 'string' && !/(?![\n\t])\p{Cc}|\p{Bidi_Control}/u.test(json);
+}
+
+export function inQuery(bytes: Uint8Array): string {
+  return Array.from(bytes, (byte) =>
+    byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : hex([byte], '%'),
+  ).join('');
+}
+
+export function startsWith(key: JsonBytes, prefix: JsonBytes): boolean {
+  const bytes = bytesOf(key);
+  return bytesOf(prefix).every((byte, i) => byte === bytes[i]);
+}

@@ -1,0 +1,152 @@
+// How the cluster is, and what to do first. The findings are those of `eraft doctor`, word for word.
+import { counted } from '../ts/base/words.js';
+import type { Diagnosis } from '../ts/doctor/diagnose.js';
+import { standingsOf, takesPart } from '../ts/doctor/standing.js';
+import type { ClusterStatus } from '../ts/proto/status.js';
+import type { Seen } from './live.js';
+import { Icon, Prose } from './parts.js';
+
+export const VERDICTS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
+/** More do not fit the picture. */
+const DRAWN_MAX = 12;
+
+export function Health({ status, diagnosis: { state, findings } }: { status: ClusterStatus; diagnosis: Diagnosis }) {
+  const { first, shards } = standingsOf(status);
+  const worst = state === 'ok' ? undefined : findings[0];
+  const facts = {
+    Leader: first.leader === null ? 'none' : `Node ${first.leader}`,
+    'Nodes up': `${status.replicas.filter(takesPart).length} of ${status.replicas.length}`,
+    'Shards served': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
+    'Seen from': `Node ${status.answeredBy}`,
+    Cluster: status.clusterId.slice(0, 8) || 'not formed',
+  };
+  return (
+    <section class={`card health ${state}`} aria-label="Health">
+      <div class="verdict">
+        <div>
+          <h1>
+            <Icon name={state} />
+            {worst?.what ?? 'The cluster is healthy'}
+          </h1>
+          <p class="soft">{worst?.why ?? 'Every node takes part, and every key can be read and written.'}</p>
+          {worst && (
+            <p class="notice">
+              <strong>Do this first: </strong>
+              <Prose text={worst.remedy} />
+            </p>
+          )}
+          <dl>
+            {Object.entries(facts).map(([name, fact]) => (
+              <div key={name}>
+                <dt>{name}</dt>
+                <dd>{fact}</dd>
+              </div>
+            ))}
+          </dl>
+        </div>
+        {status.replicas.length <= DRAWN_MAX && <Ring status={status} leader={first.leader} />}
+      </div>
+      <ul class="findings">
+        {findings.slice(worst ? 1 : 0).map(({ severity, what, why, remedy }) => (
+          <li key={what}>
+            <Icon name={severity} />
+            <div>
+              <p>
+                <strong>{what}.</strong> <span class="soft">{why}</span>
+              </p>
+              <p>
+                <Prose text={remedy} />
+              </p>
+            </div>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+/** The nodes, and which of them are connected. */
+function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader: number | null }) {
+  const radius = replicas.length === 1 ? 0 : 56;
+  const placed = replicas.map((node, i) => {
+    const angle = (2 * Math.PI * i) / replicas.length;
+    return { node, x: radius * Math.sin(angle), y: -radius * Math.cos(angle) };
+  });
+  const links = placed.flatMap((a, i) =>
+    placed.slice(0, i).map((b) => {
+      const isUp = b.node.reachable && a.node.peers?.some(({ id, connected }) => id === b.node.id && connected);
+      return <line key={`${a.node.id}-${b.node.id}`} x1={a.x} y1={a.y} x2={b.x} y2={b.y} class={isUp ? '' : 'away'} />;
+    }),
+  );
+  return (
+    <svg
+      class="ring"
+      viewBox="-76 -76 152 152"
+      role="img"
+      aria-label={`${counted(replicas.length, 'node')} and their links`}
+    >
+      {links}
+      {placed.map(({ node, x, y }) => (
+        <g key={node.id} class={takesPart(node) ? '' : 'away'} data-leads={node.id === leader}>
+          <circle cx={x} cy={y} r={replicas.length > 8 ? 12 : 16} />
+          <text x={x} y={y}>
+            {node.id}
+          </text>
+        </g>
+      ))}
+    </svg>
+  );
+}
+
+export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
+  return (
+    <section aria-label="Checks">
+      <div class="row title">
+        <h2>Checks</h2>
+        <span class="soft">
+          In a terminal: <code>eraft doctor</code>
+        </span>
+      </div>
+      <ul class="card checks">
+        {diagnosis.checks.map(({ name, state, seen }) => (
+          <li key={name}>
+            <Icon name={state} />
+            <div>
+              <strong>{name}</strong>
+              <p class="soft">{seen}</p>
+            </div>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+export function OutOfTouch({ trouble, seen }: { trouble: string; seen: Seen | undefined }) {
+  const others =
+    seen?.status.replicas.filter(({ id, address }) => id !== seen.status.answeredBy && address !== '') ?? [];
+  return (
+    <section class="card health critical" role="alert">
+      <div class="verdict">
+        <div>
+          <h1>
+            <Icon name="critical" />
+            No contact with {seen ? `node ${seen.status.answeredBy}` : 'this node'}
+          </h1>
+          <p class="soft">
+            {trouble} The page keeps trying. {seen && `What you see below is from ${seen.at.toLocaleTimeString()}.`}
+          </p>
+          <p class="notice">
+            <strong>Do this first: </strong>Run <code>eraft doctor</code>
+            {others.length > 0 ? ', or open the page of' : '.'}
+            {others.map(({ id, address }) => (
+              <a key={id} href={`${location.protocol}//${address}/`}>
+                node {id}
+              </a>
+            ))}
+          </p>
+        </div>
+      </div>
+    </section>
+  );
+}

@@ -1,0 +1,98 @@
+// Small things that several views use.
+import type { ComponentChildren } from 'preact';
+import { useLayoutEffect, useRef } from 'preact/hooks';
+
+const CIRCLE = 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18';
+const ICONS = {
+  ok: `${CIRCLE}M8 12.5l3 3 5-6`,
+  note: `${CIRCLE}M12 11v5M12 8v.01`,
+  unknown: `${CIRCLE}M8 12h8`,
+  warning: 'M12 3.5 2.5 20h19zM12 10v4M12 17v.01',
+  critical: `${CIRCLE}M9 9l6 6M15 9l-6 6`,
+  light: 'M12 8a4 4 0 1 0 0 8 4 4 0 0 0 0-8M12 2v2M12 20v2M2 12h2M20 12h2M5 5l1 1M18 18l1 1M5 19l1-1M18 6l1-1',
+  dark: 'M20 14.5A8.5 8.5 0 1 1 9.5 4 7.6 7.6 0 0 0 20 14.5',
+};
+
+export function Icon({ name }: { name: keyof typeof ICONS }) {
+  return (
+    <svg class={`icon ${name}`} viewBox="0 0 24 24" role="img" aria-label={name}>
+      <path d={ICONS[name]} />
+    </svg>
+  );
+}
+
+/** Text with `code` in it. */
+export function Prose({ text }: { text: string }) {
+  return <>{text.split('`').map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))}</>;
+}
+
+interface DialogProps {
+  readonly title: string;
+  readonly onSubmit: (form: FormData) => void;
+  readonly onClose: () => void;
+  readonly children: ComponentChildren;
+}
+
+/** A form above everything else. The keyboard stays in it, and goes back to where it was. */
+export function Dialog({ title, onSubmit, onClose, children }: DialogProps) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const shown = dialog.current;
+    shown?.showModal();
+    return () => shown?.close();
+  }, []);
+  return (
+    <dialog ref={dialog} aria-label={title} onClose={onClose}>
+      <form onSubmit={submitted(onSubmit)}>
+        <h2>{title}</h2>
+        {children}
+      </form>
+    </dialog>
+  );
+}
+
+export function submitted(take: (form: FormData) => void): (event: Event) => void {
+  return (event) => {
+    event.preventDefault();
+    take(new FormData(event.currentTarget as HTMLFormElement));
+  };
+}
+
+/** For fields that hold data: no browser is to correct it, keep it, or send it to a spelling service. */
+export const VERBATIM = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
+
+export function Head({ names }: { names: readonly string[] }) {
+  return (
+    <thead>
+      <tr>
+        {names.map((name) => (
+          <th key={name} scope="col">
+            {name}
+          </th>
+        ))}
+      </tr>
+    </thead>
+  );
+}
+
+interface PagerProps {
+  /** From 0. */
+  readonly page: number;
+  readonly hasMore: boolean;
+  readonly onPage: (page: number) => void;
+}
+
+export function Pager({ page, hasMore, onPage }: PagerProps) {
+  if (page === 0 && !hasMore) return null;
+  return (
+    <div class="row pager">
+      <span class="soft gap">Page {page + 1}</span>
+      <button type="button" disabled={page === 0} onClick={() => onPage(page - 1)}>
+        Previous
+      </button>
+      <button type="button" disabled={!hasMore} onClick={() => onPage(page + 1)}>
+        Next
+      </button>
+    </div>
+  );
+}

@@ -1,0 +1,124 @@
+import { useState } from 'preact/hooks';
+import { amount, counted, named } from '../ts/base/words.js';
+import { idsOf } from '../ts/doctor/finding.js';
+import { type Standing, standingsOf } from '../ts/doctor/standing.js';
+import type { ClusterStatus } from '../ts/proto/status.js';
+import { type Act, ActionButton, leadShard, moveShard, releaseShard, split } from './actions.js';
+import { preview } from './bytes.js';
+import { Lagging } from './nodes.js';
+import { Head, Pager } from './parts.js';
+
+const PAGE_SHARDS = 50;
+/** Up to so many, each node has a column of its own. */
+const COLUMNS_MAX = 9;
+const PARTS = { leads: 'leads', follows: 'follows', learns: 'gets a copy', away: 'is away' };
+const STATES = {
+  well: ['served', 'ok'],
+  exposed: ['copy missing', 'warning'],
+  leaderless: ['no leader', 'critical'],
+  down: ['no majority', 'critical'],
+} as const;
+
+export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
+  const [wantedPage, setPage] = useState(0);
+  const [isFiltered, setFiltered] = useState(false);
+  const { shards } = standingsOf(status);
+  const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'well' || learners.length > 0);
+  const page = wantedPage * PAGE_SHARDS < listed.length ? wantedPage : 0;
+  const actOnShard = status.shards && act;
+  const count = status.shardCount ?? 1;
+  return (
+    <section aria-label="Shards">
+      <div class="row title">
+        <h1>{counted(count, 'shard')}</h1>
+        <label class="tick">
+          <input type="checkbox" onChange={({ currentTarget }) => setFiltered(currentTarget.checked)} />
+          Only moving or in trouble
+        </label>
+        {act && (
+          <button type="button" class="primary" onClick={() => act(split())}>
+            Split a shard
+          </button>
+        )}
+      </div>
+      {count > shards.length && (
+        <p class="notice note">
+          These are the first {shards.length}. <code>eraft shard list</code> shows all.
+        </p>
+      )}
+      {status.replicas.map(
+        ({ id, vitals, problem }) =>
+          vitals?.receiving && (
+            <p key={id} class="notice note">
+              Node {id}: {problem}
+            </p>
+          ),
+      )}
+      <div class="card">
+        <table>
+          <Head names={['Shard', 'From key', 'Nodes', 'State', 'Lag', 'Size', ...(actOnShard ? ['Actions'] : [])]} />
+          <tbody>
+            {listed.slice(page * PAGE_SHARDS, (page + 1) * PAGE_SHARDS).map((shard) => (
+              <Row key={shard.id} shard={shard} status={status} act={actOnShard} />
+            ))}
+          </tbody>
+        </table>
+        {listed.length === 0 && <p class="empty">No shard is moving or in trouble.</p>}
+        <Pager page={page} hasMore={(page + 1) * PAGE_SHARDS < listed.length} onPage={setPage} />
+      </div>
+      <p class="row soft legend">
+        {Object.entries(PARTS).map(([part, name]) => (
+          <span key={part}>
+            <span class={`seat ${part}`} /> {name}
+          </span>
+        ))}
+      </p>
+    </section>
+  );
+}
+
+function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; act: Act }) {
+  const { id, start, state, learners, leader, lags, bytes } = shard;
+  const all = idsOf(status.replicas);
+  const [name, tone] = STATES[state];
+  const seat = (node: number) => {
+    const part = partOf(node, shard);
+    if (part === undefined) return all.length <= COLUMNS_MAX && <span key={node} class="seat" />;
+    return (
+      <span key={node} class={`seat ${part}`} role="img" aria-label={`node ${node} ${PARTS[part]}`}>
+        {node}
+      </span>
+    );
+  };
+  return (
+    <tr>
+      <th scope="row">Shard {id}</th>
+      <td data-name="From key" class="start">
+        {start === '' ? <span class="soft">the first</span> : <bdi class="data">{preview(start)}</bdi>}
+      </td>
+      <td data-name="Nodes" class="seats">
+        {all.map(seat)}
+      </td>
+      <td data-name="State">
+        <span class={`badge ${tone}`}>{name}</span>{' '}
+        {status.shards && learners.length > 0 && <span class="badge note">moving to {named('node', learners)}</span>}
+      </td>
+      <td data-name="Lag">{leader !== null && <Lagging lags={lags} />}</td>
+      <td data-name="Size">{bytes > 0 && amount(bytes)}</td>
+      {act && (
+        <td class="actions">
+          {[moveShard(shard, all), leadShard(shard), releaseShard(shard)].map((action) => (
+            <ActionButton key={action.verb} act={act} action={action} />
+          ))}
+        </td>
+      )}
+    </tr>
+  );
+}
+
+function partOf(node: number, { leader, nodes, learners, missing }: Standing): keyof typeof PARTS | undefined {
+  if (missing.includes(node)) return 'away';
+  if (node === leader) return 'leads';
+  if (nodes.includes(node)) return 'follows';
+  return learners.includes(node) ? 'learns' : undefined;
+}

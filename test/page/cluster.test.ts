@@ -1,0 +1,107 @@
+// The page of a cluster of three processes, from good health to the death of its own node. The tests build on each other.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import type { Client } from '../../ts/client.js';
+import type { Diagnosis } from '../../ts/doctor/diagnose.js';
+import type { Point } from '../../ts/doctor/trend.js';
+import { eraft } from '../cli/run.js';
+import { ProcessCluster } from '../cluster/processes.js';
+import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from './browser.js';
+
+describe('the page of a cluster', { timeout: 240_000 }, () => {
+  let cluster: ProcessCluster;
+  let client: Client;
+  let url = '';
+  before(async () => {
+    cluster = await ProcessCluster.start();
+    client = await cluster.client();
+    await client.cluster.lead(2);
+    url = `http://${cluster.endpoints[0]}/`;
+  });
+  after(() => cluster.stop());
+  const visit = visitor();
+
+  test('shows who leads, and what other nodes did before it was opened', async () => {
+    for (let points: Point[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
+      await client.put('greeting', 'hello');
+      await client.get('greeting');
+      points = (await (await fetch(`${url}v1/trend`)).json()) as Point[];
+    }
+    await visit(url, async (page) => {
+      await sees(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
+      const some = 'up to (0\\.0*)?[1-9]';
+      for (const name of [`writes/s ${some}.*reads/s ${some}`, `median ${some}`, `Log.*${some}`, 'Store'])
+        await page
+          .getByRole('img', { name: new RegExp(name) })
+          .locator('canvas')
+          .waitFor();
+      await assertAccessible(page);
+      await button(page, 'Dark theme').click();
+      await page.reload();
+      await sees(page, 'Nodes up');
+      assert.equal(await page.evaluate('getComputedStyle(document.body).colorScheme'), 'dark');
+    });
+  });
+
+  test('changes the cluster only when that is confirmed, also by keyboard', () =>
+    visit(url, async (page) => {
+      const posted: string[] = [];
+      page.on('request', (request) => request.method() === 'POST' && posted.push(request.url()));
+      await button(page, 'Remove node 3').click();
+      await button(page, 'Remove').click(); // its number was not typed
+      await page.keyboard.press('Escape');
+      await page.locator('dialog').waitFor({ state: 'detached' });
+      for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
+      await page.getByRole('dialog', { name: 'Let node 3 lead' }).waitFor();
+      assert.deepEqual(posted, []);
+      for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
+      await sees(page, /Leader\s*Node 3/);
+
+      await page.getByRole('link', { name: 'Shards' }).click();
+      await button(page, 'Split a shard').click();
+      await field(page, 'First key of the new shard').fill('m&<b>\\xff');
+      await confirm(page, 'Split');
+      const row = page.getByRole('row', { name: 'm&<b>\\xff' });
+      await row.getByText('Lead', { exact: true }).click();
+      await page.getByRole('combobox').selectOption('Node 2');
+      await confirm(page, 'Lead');
+      await row.getByRole('img', { name: 'node 2 leads' }).waitFor();
+    }));
+
+  test('says what the doctor says while nodes die, on a phone in the dark', () =>
+    visit(
+      url,
+      async (page) => {
+        await cluster.kill(3);
+        await sees(page, 'Node 3 does not answer');
+        await cluster.kill(2);
+        await page.getByRole('heading', { name: 'No majority: 2 of 3 voting nodes missing' }).waitFor();
+        const { stdout } = await eraft(['doctor', '--json', '-e', cluster.endpoints.join(',')]);
+        const [first, second] = (JSON.parse(stdout) as Diagnosis).findings;
+        assert.deepEqual([first?.code, second?.code], ['no-majority', 'shards-down']);
+        await sees(page, `Do this first: ${first?.remedy.replaceAll('`', '')}`);
+        await sees(page, `${second?.what}. ${second?.why}`);
+        await assertAccessible(page);
+        await page.getByRole('link', { name: 'Shards' }).click();
+        await page
+          .getByRole('row', { name: /node 2 is away.*no majority/ })
+          .first()
+          .waitFor();
+        await assertAccessible(page);
+        await page.getByRole('link', { name: 'Keys' }).click();
+        await sees(page, 'it may be old');
+        await sees(page, 'hello');
+
+        await cluster.kill(1);
+        await sees(page, 'No contact with node 1');
+        assert.equal(
+          await page.getByRole('link', { name: 'node 2' }).getAttribute('href'),
+          `http://${cluster.endpoints[1]}/`,
+        );
+        await page.getByRole('link', { name: 'Overview' }).click();
+        await Promise.all([cluster.start(1), cluster.start(2)]);
+        await sees(page, /Nodes up\s*2 of 3\s*Shards served\s*2 of 2/);
+      },
+      { ...PHONE, colorScheme: 'dark' },
+    ));
+});

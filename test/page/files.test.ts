@@ -1,0 +1,21 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { gunzipSync } from 'node:zlib';
+import { Server } from '../../ts/server/server.js';
+import { FRONTS, http } from '../server/fronts.js';
+
+for (const kind of FRONTS) {
+  test(`the page is small, and there while the node still recovers, ${kind}`, async () => {
+    await using server = await Server.listen({ server: kind });
+    let bytes = 0;
+    for (const path of ['/', '/page.js', '/page.css', '/icon.svg']) {
+      const { body, headers } = await http(server.port, path, { headers: { 'Accept-Encoding': 'gzip, br' } });
+      assert.deepEqual(gunzipSync(body), (await http(server.port, path)).body);
+      assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/);
+      assert.equal((await http(server.port, path, { headers: { 'If-None-Match': String(headers.etag) } })).status, 304);
+      bytes += body.length;
+    }
+    assert.ok(bytes < 60_000, `${bytes} bytes`);
+    assert.equal((await http(server.port, '/../ts/index.js')).status, 404);
+  });
+}

@@ -1,0 +1,208 @@
+// The page of embedded stores: keys, hostile data, other pages, signing in, and a shard that moves.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { describe, test } from 'node:test';
+import { Store, type StoreOptions } from '../../ts/index.js';
+import { eraft } from '../cli/run.js';
+import { freePort } from '../cluster/ports.js';
+import { withFolder } from '../embed/folder.js';
+import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from './browser.js';
+
+function withStore(
+  body: (store: Store, url: string) => Promise<void>,
+  options: Partial<StoreOptions> = {},
+): Promise<void> {
+  return withFolder(async (dir) => {
+    await using store = await Store.open({ ...options, dir });
+    const { address } = await store.serve({ listen: '127.0.0.1:0' });
+    await body(store, `${options.tls ? 'https' : 'http'}://${address}/`);
+  });
+}
+
+describe('the page of a store', { timeout: 240_000 }, () => {
+  const visit = visitor();
+
+  test('lists, watches and edits keys, and loses no change of somebody else', () =>
+    withStore(async (store, url) => {
+      const kv = store.as('utf8', 'utf8');
+      await Promise.all(
+        ['a', 'z', ...Array.from({ length: 52 }, (_, i) => `user:${10 + i}`)].map((key) => kv.put(key, 'old')),
+      );
+      await visit(`${url}#keys`, async (page) => {
+        await field(page, 'Prefix').fill('user:');
+        await page.keyboard.press('Enter');
+        await sees(page, 'user:59');
+        await button(page, 'Next').click();
+        await sees(page, 'user:61');
+        assert.deepEqual(await page.getByRole('rowheader').allInnerTexts(), ['user:60', 'user:61']);
+        await button(page, 'Watch').click();
+        await sees(page, 'Watching.');
+
+        await button(page, 'user:60').click();
+        await field(page, 'Value').fill('mine');
+        await Promise.all([kv.put('z', 'elsewhere'), kv.put('user:60', 'theirs')]);
+        await sees(page.locator('table'), 'theirs');
+        await button(page, 'Save').click();
+        await sees(page, /changed meanwhile.*theirs/);
+        assert.equal(await kv.get('user:60'), 'theirs');
+        await assertAccessible(page);
+        await confirm(page, 'Overwrite');
+        assert.equal(await kv.get('user:60'), 'mine');
+
+        await button(page, 'user:61').click();
+        await button(page, 'Delete…').click();
+        await confirm(page, 'Delete');
+        await sees(page, /3 changes.*user:61.*deleted.*mine.*theirs/);
+
+        await button(page, 'New key').click();
+        await field(page, 'Key').fill('user:60');
+        await button(page, 'Save').click();
+        await sees(page, 'exists already');
+        await field(page, 'Key').fill('user:brief');
+        await page.getByLabel('Expires').fill('1');
+        await confirm(page, 'Save');
+        await sees(page, /5 changes.*user:brief.*deleted/);
+      });
+    }));
+
+  test('shows hostile keys and values as they are, and saves the same bytes', () =>
+    withStore(async (store, url) => {
+      const markup = '<img src=//evil.example onerror=alert(1)>';
+      const cases = [
+        [markup, markup, `</textarea><script>alert(1)</script>\n\\x41`],
+        ['../\\\\x41\\xe2\\x80\\xaeü\\x20', '../\\x41\u202eü ', '\ufeffa\r\nb\0'],
+        ['\\xff\\x00', Uint8Array.of(255, 0), Uint8Array.from({ length: 256 }, (_, i) => i)],
+        [`${'k'.repeat(160)}…`, 'k'.repeat(4096), '\n'],
+      ] as const;
+      for (const [, key, value] of cases) await store.put(key, value);
+      const { revision } = await store.put('large', new Uint8Array(1024 ** 2));
+      await visit(
+        `${url}#keys`,
+        async (page) => {
+          for (const [shown, key, value] of cases) {
+            await button(page, shown).click();
+            await confirm(page, 'Save');
+            const saved = await store.getEntry(key);
+            assert.ok(saved !== undefined && saved.revision > revision, shown);
+            assert.deepEqual(Buffer.from(saved.value), Buffer.from(value));
+          }
+          await assertAccessible(page);
+          await button(page, 'large').click();
+          await sees(page, 'too large to edit');
+        },
+        PHONE,
+      );
+    }));
+
+  test('runs no value as code, and is the only page that gets in', () =>
+    withStore(async (store, url) => {
+      await store.put('code', 'window.stolen = true');
+      const html = `<script src="${url}v1/kv/code"></script><iframe src="${url}"></iframe>`;
+      await using stranger = createServer((_, out) => out.setHeader('Content-Type', 'text/html').end(html)).listen(
+        0,
+        '127.0.0.1',
+      );
+      await once(stranger, 'listening');
+      await visit(
+        url,
+        async (page) => {
+          await assert.rejects(page.evaluate(`document.body.innerHTML = '<b>'`), /TrustedHTML/);
+          await assert.rejects(page.evaluate(`import('/v1/kv/code')`));
+          for (const host of ['127.0.0.1', 'evil.example']) {
+            await page.goto(`http://${host}:${(stranger.address() as AddressInfo).port}/`);
+            await page.evaluate(
+              `fetch('${url}v1/kv/count?op=increment', { method: 'POST', mode: 'no-cors' }).catch(() => {})`,
+            );
+            assert.equal(await page.evaluate('window.stolen'), undefined);
+            assert.notEqual(await page.frames()[1]?.title(), 'eraft');
+          }
+          assert.equal(await store.has('count'), false);
+          assert.equal((await page.goto(url.replace('127.0.0.1', 'evil.example')))?.status(), 403);
+        },
+        { isHostile: true },
+      );
+    }));
+
+  test('asks for a token over HTTPS, and offers each user what it may do', () =>
+    withFolder(async (dir) => {
+      await eraft(['cert', 'init', '--dir', dir, '--days', '10', '127.0.0.1']);
+      const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
+      await withStore(
+        async (store, url) => {
+          await Promise.all(['app/a', 'app/own/b', 'secret'].map((key) => store.put(key, 'old')));
+          await store.users.add('ada', { read: ['app/'], write: ['app/own/'] });
+          await store.users.add('eve', { monitor: true });
+          const [ada, eve] = [await store.users.issue('ada'), await store.users.issue('eve')];
+          await visit(
+            url,
+            async (page) => {
+              const signIn = async (token: string): Promise<void> => {
+                await page.getByLabel('Token').fill(token);
+                await page.keyboard.press('Enter');
+              };
+              const refusal = page.waitForResponse((response) => response.status() === 401);
+              await signIn('wrong');
+              assert.match((await refusal).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/); // else the browser asks for a password
+              await sees(page, 'not accepted');
+              await signIn(eve.token);
+              await sees(page, 'The certificate of node 1 expires in 10 days');
+              await page.getByRole('link', { name: 'Shards' }).click();
+              await sees(page, 'From key');
+              assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
+              await button(page, 'Sign out eve').click();
+              await signIn(ada.token);
+              await button(page, 'app/a').click();
+              await sees(page, 'You may not change this key');
+              await confirm(page, 'Close');
+              await button(page, 'app/own/b').click();
+              await confirm(page, 'Save');
+              await store.users.revoke('ada', ada.id);
+              await sees(page, 'not accepted');
+              assert.doesNotMatch(await page.content(), /app\//);
+              assert.equal(
+                await page.evaluate('sessionStorage.length + localStorage.length + document.cookie.length'),
+                0,
+              );
+            },
+            { ignoreHTTPSErrors: true },
+          );
+        },
+        { tls, auth: true },
+      );
+    }));
+
+  test('moves a shard, releases it, and removes a node', async () =>
+    withStore(
+      (store, url) =>
+        withFolder(async (dir) => {
+          await using _second = await Store.open({
+            dir,
+            listen: `127.0.0.1:${await freePort()}`,
+            join: new URL(url).host,
+          });
+          await store.cluster.setReplicas(1);
+          const id = (await store.cluster.split('m')).shards[1]?.id;
+          await visit(`${url}#shards`, async (page) => {
+            await button(page, `Move shard ${id}`).click();
+            for (const box of await page.getByRole('dialog').getByRole('checkbox').all()) await box.uncheck();
+            await button(page, 'Move').click();
+            await sees(page, 'Choose 1 or more nodes');
+            await page.getByRole('checkbox', { name: 'Node 2' }).check();
+            await confirm(page, 'Move');
+            assert.deepEqual((await store.cluster.shards()).shards[1]?.nodes, [2]);
+            await button(page, `Release shard ${id}`).click();
+            await confirm(page, 'Release');
+            assert.equal((await store.cluster.shards()).shards[1]?.pinned, false);
+            await page.getByRole('link', { name: 'Overview' }).click();
+            await button(page, 'Remove node 2').click();
+            await field(page, 'Type 2 to confirm').fill('2');
+            await confirm(page, 'Remove');
+            assert.equal((await store.cluster.nodes()).length, 1);
+          });
+        }),
+      { listen: `127.0.0.1:${await freePort()}` },
+    ));
+});
