@@ -183,8 +183,8 @@ describe('the page of a store', { timeout: 240_000 }, () => {
             listen: `127.0.0.1:${await freePort()}`,
             join: new URL(url).host,
           });
-          await store.cluster.setReplicas(1);
-          const id = (await store.cluster.split('m')).shards[1]?.id;
+          const id = (await store.cluster.split('m')).shards[1]?.id as number;
+          await store.cluster.move(id, [1]);
           await visit(`${url}#shards`, async (page) => {
             await button(page, `Move shard ${id}`).click();
             for (const box of await page.getByRole('dialog').getByRole('checkbox').all()) await box.uncheck();
