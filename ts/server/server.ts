@@ -39,7 +39,7 @@ export const SOCKET_PATH = '/v1/ws';
 const CLIENTS_LEAVE_MS = 300;
 
 export interface ServerOptions {
-  /** Default 127.0.0.1: there is no authentication, so being reachable is a decision. */
+  /** Default 127.0.0.1: being reachable is a decision. */
   readonly host?: string;
   /** Default 0: chosen by the system, see `Server.port`. */
   readonly port?: number;

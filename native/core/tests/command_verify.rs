@@ -93,6 +93,7 @@ fn each_rule_has_its_error() {
         ("unknown kind", Batch::new().command(99, 0, 0, b"k", b"", 0), 25),
         ("kind 0", Batch::new().command(0, 0, 0, b"k", b"", 0), 25),
         ("a condition alone", Batch::new().exists(b"k"), 25),
+        ("users among keys", Batch::new().command(kind::USERS, 0, 0, b"", b"{}", 0), 25),
         ("unknown flag", Batch::new().command(kind::PUT, 4, 0, b"k", b"", 0), 25),
         ("previous of an append", Batch::new().command(kind::APPEND, flag::PREVIOUS, 0, b"k", b"", 0), 25),
         ("from the end, without a limit", Batch::new().delete_range(b"", b"", -1, true), 25),
