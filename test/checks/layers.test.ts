@@ -213,6 +213,7 @@ test('importing eraft loads no server and no library but flatbuffers', () => {
     [...reached].filter((name) => !/^(ts\/|node:)/.test(name)),
     ['flatbuffers'],
   );
+  assert.ok(!reached.has('node:tls'), 'only who uses TLS loads it');
 });
 
 test('napi is named in native/binding alone', () => {

@@ -99,6 +99,25 @@ storesTest("every door refuses no certificate, a foreign one, an expired one and
   await refused(address, { ca }, /needs the certificate of a client/);
 });
 
+storesTest('with access control, a certificate is its user at every door', async (open) => {
+  const store = await open({ tls: await ofNode(1), auth: true });
+  await store.users.add('alice', { certificate: true, read: ['a'] });
+  await store.put('a', 'yes');
+  const { address, redisAddress = '' } = await store.serve(DOORS);
+  const alice = await ofClient('alice');
+  await using client = await Client.connect(address, { tls: alice, timeoutMs });
+  assert.equal((await client.users.whoami()).name, 'alice');
+  await assert.rejects(client.put('a', 'no'), { code: 'ERAFT_FORBIDDEN' });
+  assert.match(await knock(address, alice, get('/v1/kv/a')), /^HTTP\/1.1 200/);
+  assert.match(await knock(address, alice, get('/metrics')), /^HTTP\/1.1 403/);
+  assert.match(await knock(redisAddress, alice, 'GET a\r\n'), /yes/);
+  for (const tls of [{ ca }, await ofClient('root'), await ofNode(1), await ofClient('alice', {}, THEIRS)]) {
+    await assert.rejects(Client.connect(address, { tls, timeoutMs }), { code: /UNAUTHENTICATED|TLS/ });
+    assert.match(await knock(address, tls, get('/v1/kv/a')), /^HTTP\/1.1 40[13]/);
+    assert.match(await knock(redisAddress, tls, 'GET a\r\n'), /^-(NOAUTH|ERR ERAFT_TLS)/);
+  }
+});
+
 storesTest('while TLS is optional, callers without it are served and counted', async (open) => {
   const store = await open({ tls: { ...(await ofNode(1)), optional: true } });
   await assert.rejects(store.serve({ ...DOORS, server: 'uws' }), /--server ws/);
@@ -134,6 +153,10 @@ storesTest('beyond loopback, no port opens unprotected', async (open) => {
   const store = await open({ listen, tls });
   await assert.rejects(store.serve({ listen }), /--auth/);
   await assert.rejects(store.serve({ listen: ANYWHERE, redis: listen }), /--auth/);
+  await store.close();
+  const guarded = await open({ auth: true });
+  await assert.rejects(guarded.serve({ listen }), /eraft cert init/);
+  await assert.rejects(guarded.serve({ listen, tls }), /does not belong to this machine/);
 });
 
 storesTest('nobody else can read the files of a store, whatever the umask', async (open, parent) => {

@@ -90,7 +90,8 @@ storesTest('only its certificate speaks for a member, whoever has called', async
 
 storesTest('a certificate joins as the node that it names, once', async (open, dir) => {
   const peers = { 1: await free(), 2: await free() };
-  const found = async (id: number) => open({ dir: join(dir, `${id}`), id, peers, tls: await ofNode(id) });
+  const found = async (id: number) =>
+    open({ dir: join(dir, `${id}`), id, peers, auth: id === 2, tls: await ofNode(id) });
   const [store] = await Promise.all([found(1), found(2)]);
   await store.put('a', 'b');
   for (const key of 'xyz') await store.put(key, randomBytes(1_000_000)); // to catch up with

@@ -1,6 +1,4 @@
 // What a load is: the options of `eraft bench`, checked.
-import type { ClientTlsOptions } from '../../tls/options.js';
-
 export const WORKLOADS = ['put', 'get', 'mixed'] as const;
 export type Workload = (typeof WORKLOADS)[number];
 export const DISTRIBUTIONS = ['uniform', 'zipf', 'sequential'] as const;
@@ -8,7 +6,6 @@ export type Distribution = (typeof DISTRIBUTIONS)[number];
 
 export interface BenchPlan {
   readonly workload: Workload;
-  readonly tls?: ClientTlsOptions | undefined;
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly connections: number;

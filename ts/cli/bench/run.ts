@@ -1,6 +1,6 @@
 // One run of the load tool: connect, fill, warm up, measure, tell.
 import { setTimeout as delay } from 'node:timers/promises';
-import { Client } from '../../client/client.js';
+import { Client, type ClientOptions } from '../../client/client.js';
 import type { Io } from '../io.js';
 import { fill, Load } from './load.js';
 import type { BenchPlan } from './plan.js';
@@ -33,10 +33,14 @@ class Live {
 }
 
 /** Ends early at Ctrl-C, with the result so far. */
-export async function runBench(plan: BenchPlan, io: Io, token?: string): Promise<BenchResult> {
+export async function runBench(
+  plan: BenchPlan,
+  io: Io,
+  secrets: Pick<ClientOptions, 'token' | 'tls'> = {},
+): Promise<BenchResult> {
   const clients = await Promise.all(
     Array.from({ length: plan.connections }, () =>
-      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, tls: plan.tls, token }),
+      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, ...secrets }),
     ),
   );
   const live = new Live(io);

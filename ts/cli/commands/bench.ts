@@ -37,7 +37,6 @@ function oneOf<T extends string>(name: string, given: string, names: readonly T[
 export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
   const plan: BenchPlan = {
     workload,
-    tls: tlsOf(flags, io),
     endpoints: endpointsOf(flags, io),
     timeoutMs: timeoutOf(flags, io),
     connections: wholeNumber('--connections', flags.connections, 1, 10_000),
@@ -69,7 +68,7 @@ export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan
 async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<ExitCode> {
   const plan = planOf(workload, flags, io);
   const [{ runBench }, { renderResult }] = await Promise.all([import('../bench/run.js'), import('../bench/report.js')]);
-  const result = await runBench(plan, io, tokenOf(flags, io));
+  const result = await runBench(plan, io, { token: tokenOf(flags, io), tls: tlsOf(flags, io) });
   await write(io.stdout, flags.json === true ? `${JSON.stringify(result, null, 2)}\n` : renderResult(result));
   return result.operations > 0 ? EXIT.ok : EXIT.failure;
 }
