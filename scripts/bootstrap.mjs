@@ -1,4 +1,4 @@
-// From a fresh clone to a running cluster or a full test run: `node scripts/bootstrap.mjs start|test|build|simulate|soak|bench`.
+// From a fresh clone to a running cluster or a full test run: `node scripts/bootstrap.mjs start|test|build|simulate|soak|bench|docs`.
 //
 // Depends on nothing but Node, because it runs before `npm ci` has. The steps: requirements of the machine, npm
 // packages, native build, TypeScript. Whatever is up to date is skipped.
@@ -31,7 +31,7 @@ const BENCHES = [
   'services',
 ];
 
-const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|bench
+const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|bench|docs
 
   start     build what is needed, then run a local cluster of three replicas (further arguments go to 'eraft cluster')
   test      build what is needed, then run every test and check
@@ -39,6 +39,7 @@ const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|
   simulate  build what is needed, then run simulated clusters: --seed N, or --from N --count M; --help tells more
   soak      simulated clusters for --minutes N (default 10), then the fault tests of real ones, with larger numbers
   bench     build what is needed, then run a bench: ${BENCHES.join(', ')} (further arguments go to it)
+  docs      make a site of the documents, in build/site; needs no Rust
 `;
 
 class MachineLacks extends Error {}
@@ -120,6 +121,10 @@ async function runCommand(command, rest) {
   switch (command) {
     case 'build':
       await build(progress);
+      return 0;
+    case 'docs':
+      await withCloneLock(progress, () => progress.step('npm packages', installNpmPackages));
+      await import('./site/build.mjs');
       return 0;
     case 'start':
       return start(progress, rest);

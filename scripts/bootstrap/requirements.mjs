@@ -66,6 +66,18 @@ async function checkRust() {
   ];
 }
 
+/** What the commands in the documents use, and what gives them machines to run on. */
+async function checkDocumentTools() {
+  if (process.platform !== 'linux') return [];
+  const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin:/sbin` };
+  const gaps = [];
+  for (const [tool, name] of Object.entries({ curl: 'curl', jq: 'jq', ip: 'iproute2' })) {
+    if ((await probe('sh', ['-c', `command -v ${tool}`], { env })) === undefined)
+      gaps.push(gap(tool, 'npm test runs the commands of the documents with it', `apt-get install ${name}`, [name]));
+  }
+  return gaps;
+}
+
 /** rustfmt and clippy: for the tests alone. */
 export async function checkRustTools() {
   const env = cargoEnvironment();
@@ -179,6 +191,7 @@ export async function findGaps({ native, tests }) {
   if (!native) return gaps;
   const found = await Promise.all([
     checkRust(),
+    tests ? checkDocumentTools() : [],
     checkCompiler(),
     checkLibclang(),
     checkDisk(),

@@ -9,7 +9,7 @@ import { buildNative, compileTypeScript, installNpmPackages, rocksdbCompiled, wi
 /** Rooms of test/ that never load the addon. All others wait for the native build. */
 const PURE_ROOMS = new Set(['base', 'checks', 'client', 'proto', 'raft', 'transport']);
 /** Takes all processors for a while. */
-const BUSY_ROOMS = new Set(['simulation']);
+const BUSY_ROOMS = new Set(['docs', 'simulation']);
 /** Real processes that elect leaders: they have the machine to themselves. */
 const ALONE_ROOMS = new Set(['cluster']);
 const MINUTE = 60_000;

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { codeBlocks } from './code-blocks.js';
-import { ROOT, readText } from './sources.js';
+import { listFiles, ROOT, readText } from './sources.js';
 
 /** What an example that opens no store of its own goes on with. */
 const PRELUDE = [
@@ -19,15 +19,7 @@ test('every example compiles', async () => {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   const files: string[] = [];
-  for (const path of [
-    'README.md',
-    'docs/engine.md',
-    'docs/api.md',
-    'docs/services.md',
-    'docs/recipes.md',
-    'docs/embedding.md',
-    'docs/adapters.md',
-  ]) {
+  for (const path of ['README.md', ...listFiles('docs', ['.md'])]) {
     for (const [i, { text }] of codeBlocks(path).entries()) {
       const missing = PRELUDE.filter(([name]) => !new RegExp(`const ${name}\\b`).test(text)).map(([, line]) => line);
       const file = `${path.replaceAll(/\W/g, '-')}-${i}.mts`;

@@ -1,0 +1,71 @@
+// The commands of the documents that no walk runs: why not, and what is checked instead.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { ROOT, readText } from '../checks/sources.js';
+import { checkOptions, optionsIn } from './names.js';
+
+interface NotRun {
+  /** Of a command without its comment. */
+  readonly pattern: RegExp;
+  readonly why: string;
+  /** Gets the groups of the pattern. */
+  check(...groups: string[]): unknown;
+}
+
+const manifest = JSON.parse(readText('package.json'));
+
+function hasScript(name: string): void {
+  assert.ok(name in manifest.scripts, `package.json has no script ${name}`);
+}
+
+/** The real program reads the options and their values, and stops at `--help`. */
+async function takesOptions(program: string, line: string): Promise<void> {
+  const words = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
+  const { stdout } = await promisify(execFile)(process.execPath, [program, ...words, '--help'], { cwd: ROOT });
+  for (const option of optionsIn(line)) assert.ok(optionsIn(stdout).includes(option), `${program} has no ${option}`);
+}
+
+export const NOT_RUN: readonly NotRun[] = [
+  {
+    pattern: /^npm run bench:(\w+)(?: -- (.*))?$/,
+    why: 'together they take hours, on a quiet machine',
+    check(name, options) {
+      hasScript(`bench:${name}`);
+      return options && takesOptions(`build/bench/${name}/main.js`, options);
+    },
+  },
+  {
+    pattern: /^npm run test:simulate -- (.*)$/,
+    why: 'it builds the clone that is being tested; test/simulation runs the simulator',
+    check: (options) => takesOptions('build/test/simulation/command.js', options),
+  },
+  {
+    pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
+    why: 'they build the clone that is being tested; test/cli, test/package, test/checks and site.test.ts run what follows the build',
+    check: hasScript,
+  },
+  {
+    pattern: /^npm run (test:redis-suite)$/,
+    why: 'it fetches the sources of Redis',
+    check: hasScript,
+  },
+  {
+    pattern: /^npm install (?:(eraft)|\/path\/to\/(eraft)\/build\/packages\/\*\.tgz)$/,
+    why: 'it needs a registry; test/package installs the packed files',
+    check: (name, folder) => assert.equal(name ?? folder, manifest.name),
+  },
+  {
+    pattern: /^npm install (?:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
+    why: 'it needs GitHub or a registry',
+    check(name, copy) {
+      assert.ok(name in manifest.peerDependencies);
+      if (copy) assert.equal(copy, manifest.devDependencies[name]);
+    },
+  },
+  {
+    pattern: /^systemctl restart eraft$/,
+    why: 'it needs systemd as the first process of a machine',
+    check: () => checkOptions('eraft serve'),
+  },
+];

@@ -1,0 +1,45 @@
+// The site that `npm run docs` makes: complete, without a dead link, and short enough.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { listFiles, ROOT, readText } from '../checks/sources.js';
+import { PAGES } from './pages.js';
+
+const WORDS_A_MINUTE = 200;
+const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
+const ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
+const LISTED = ITEMS.map(([, mark, link = '']) => ({ path: join('docs', link), onPath: mark !== '-' }));
+const PATH = LISTED.filter(({ onPath }) => onPath).map(({ path }) => path);
+
+execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);
+
+test('the table of contents has every page', () => {
+  const missing = PAGES.filter((page) => page.startsWith('docs/') && !LISTED.some(({ path }) => path === page));
+  assert.deepEqual(missing, ['docs/README.md']);
+});
+
+test('the main path can be read in an hour', (t) => {
+  const words = PATH.flatMap((path) => readText(path).match(/\S*\w\S*/g) ?? []).length; // with code and tables
+  t.diagnostic(`${words} words`);
+  assert.ok(words <= 60 * WORDS_A_MINUTE, `${words} words: shorten a page, or take it off the path`);
+});
+
+test('every link and anchor leads somewhere, and nothing is loaded from another host', () => {
+  const files = listFiles('build/site', ['.html']);
+  assert.ok(files.length >= PAGES.length);
+  const wrong: string[] = [];
+  for (const file of files) {
+    for (const [, tag, link = ''] of readText(file).matchAll(/<(\w+)[^>]* (?:href|src)="(.*?)"/g)) {
+      if (link.startsWith('data:') || (tag === 'a' && /^https?:/.test(link))) continue;
+      const url = new URL(link, pathToFileURL(join(ROOT, file)));
+      const anchor = decodeURIComponent(url.hash.slice(1));
+      const isThere = url.href.startsWith(SITE) && existsSync(url);
+      if (!isThere || (anchor !== '' && !readFileSync(url, 'utf8').includes(` id="${anchor}"`)))
+        wrong.push(`${file}: ${link}`);
+    }
+  }
+  assert.deepEqual(wrong, []);
+});
