@@ -71,7 +71,7 @@ async function checkDocumentTools() {
   if (process.platform !== 'linux') return [];
   const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin:/sbin` };
   const gaps = [];
-  for (const [tool, name] of Object.entries({ curl: 'curl', jq: 'jq', ip: 'iproute2' })) {
+  for (const [tool, name] of Object.entries({ curl: 'curl', jq: 'jq', openssl: 'openssl', ip: 'iproute2' })) {
     if ((await probe('sh', ['-c', `command -v ${tool}`], { env })) === undefined)
       gaps.push(gap(tool, 'npm test runs the commands of the documents with it', `apt-get install ${name}`, [name]));
   }

@@ -15,7 +15,7 @@ function textOf(token) {
 }
 
 /**
- * @param relink - gives the address in the site for that of a link or picture
+ * @param relink - for the address of a link or picture, gives its `url` in the site, and its `title` in the menu
  * @returns the HTML, and for each heading its `id`, `level`, `title` and the `text` below it
  */
 export function render(source, relink) {
@@ -29,9 +29,14 @@ export function render(source, relink) {
       token.attrSet('id', id);
       sections.push({ id, level: token.markup.length, title, text: '' });
     } else if (token.content !== '' && sections.length > 0) sections.at(-1).text += `${textOf(token)} `;
-    for (const child of token.children ?? []) {
+    for (const [at, child] of token.children?.entries() ?? []) {
       const name = { link_open: 'href', image: 'src' }[child.type];
-      if (name !== undefined) child.attrSet(name, relink(child.attrGet(name)));
+      if (name === undefined) continue;
+      const { url, title } = relink(child.attrGet(name));
+      child.attrSet(name, url);
+      // Readers of the site see no file names.
+      const label = token.children[at + 1];
+      if (title !== undefined && /^\S+\.md$/.test(label.content)) label.content = title;
     }
   }
   return { html: markdown.renderer.render(tokens, markdown.options, {}), sections };

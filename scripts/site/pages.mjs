@@ -35,15 +35,17 @@ export function readParts() {
 
 /** @throws Error for a link to a file that is not there */
 export function readPages() {
+  const menu = readParts().flatMap(({ items }) => items);
   const paths = new Set([CONTENTS]);
   const relink = (from, link) => {
-    if (/^(\w+:|#)/.test(link)) return link;
+    if (/^(\w+:|#)/.test(link)) return { url: link };
     const [file, anchor] = link.split('#');
     const named = relative(ROOT, join(ROOT, dirname(from), decodeURI(file)));
     const path = [join(named, 'README.md'), named].find((each) => existsSync(join(ROOT, each)));
     if (path === undefined || path.startsWith('..')) throw new Error(`${from} links to ${link}, which is not there`);
     paths.add(path);
-    return relative(dirname(from), urlOf(path)) + (anchor === undefined ? '' : `#${anchor}`);
+    const url = relative(dirname(from), urlOf(path)) + (anchor === undefined ? '' : `#${anchor}`);
+    return { url, title: menu.find((item) => item.url === urlOf(path))?.title };
   };
   const pages = [];
   const pictures = [];

@@ -7,13 +7,14 @@ import { NOT_RUN } from './not-run.js';
 import { PAGES, type Snippet, snippetsOf } from './pages.js';
 import { BUILDING } from './walks/building.js';
 import { OPERATING } from './walks/operating.js';
+import { SETTING_UP } from './walks/setting-up.js';
 
-const WALKS = { ...BUILDING, ...OPERATING };
+const WALKS = { ...BUILDING, ...SETTING_UP, ...OPERATING };
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL = [...SNIPPETS.values()].flat();
 /** These pages name the options of the benches and the simulator. */
 const OF_OTHER_PROGRAMS = /^docs\/(benchmarks|design)\.md/;
-const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external'];
+const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external', '--cacert'];
 
 function match({ kind, text }: Snippet, pattern: RegExp): string[] | null {
   return kind === 'command' ? pattern.exec(text.replace(/\s+# .*/, '')) : null;

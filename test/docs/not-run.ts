@@ -1,6 +1,6 @@
 // The commands of the documents that no walk runs: why not, and what is checked instead.
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
+import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
 import { ROOT, readText } from '../checks/sources.js';
 import { checkOptions, optionsIn } from './names.js';
@@ -13,6 +13,9 @@ interface NotRun {
   check(...groups: string[]): unknown;
 }
 
+const COMPOSE = 'deploy/docker/compose.yaml';
+const KUBERNETES = 'deploy/kubernetes/eraft.yaml';
+const NO_CONTAINERS = 'it needs a Docker engine or Kubernetes; test/deploy starts what the containers would';
 const manifest = JSON.parse(readText('package.json'));
 
 function hasScript(name: string): void {
@@ -64,8 +67,44 @@ export const NOT_RUN: readonly NotRun[] = [
     },
   },
   {
-    pattern: /^systemctl restart eraft$/,
-    why: 'it needs systemd as the first process of a machine',
-    check: () => checkOptions('eraft serve'),
+    pattern: /^systemctl (?:restart|enable --now) (\w+)$/,
+    why: 'it needs systemd as the first process of a machine; the walk starts the command line of the unit',
+    check: (unit) => readText(`deploy/systemd/${unit}.service`),
+  },
+  {
+    pattern: /^docker build -t (\S+) -f (\S+) build\/packages$/,
+    why: NO_CONTAINERS,
+    check(image, file) {
+      assert.match(readText(file), /^FROM /m);
+      assert.ok(readText(COMPOSE).includes(`image: ${image}\n`));
+    },
+  },
+  {
+    pattern: /^docker compose up --wait$/,
+    why: NO_CONTAINERS,
+    check: () => assert.match(readText('deploy/docker/Dockerfile'), /^HEALTHCHECK /m, 'nothing to wait for'),
+  },
+  {
+    pattern: /^(docker compose|kubectl) exec (\S+) (?:-- )?(eraft .* --token-file (\S+))$/,
+    why: NO_CONTAINERS,
+    check(tool, container, command, file) {
+      checkOptions(command);
+      for (const name of [container, file]) assert.ok(readText(tool === 'kubectl' ? KUBERNETES : COMPOSE).includes(name), name);
+    },
+  },
+  {
+    pattern: /^kubectl create secret generic (\w+) --from-file=eraft-certs\/(\S+)$/,
+    why: NO_CONTAINERS,
+    check(name, files) {
+      const wanted = readText(KUBERNETES);
+      assert.match(wanted, new RegExp(`secretName: ${name}\\b`));
+      const given = execFileSync('bash', ['-c', `echo ${files}`], { encoding: 'utf8' });
+      assert.deepEqual(new Set(given.match(/\S+/g)), new Set(wanted.match(/(?<=\/secrets\/)[\w.-]+/g)));
+    },
+  },
+  {
+    pattern: /^kubectl apply -f (\S+)$/,
+    why: NO_CONTAINERS,
+    check: (file) => assert.equal(file, KUBERNETES),
   },
 ];

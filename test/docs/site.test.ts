@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { listFiles, ROOT, readText } from '../checks/sources.js';
+import { visitor } from '../page/browser.js';
 import { PAGES } from './pages.js';
 
 const WORDS_A_MINUTE = 200;
@@ -43,3 +44,25 @@ test('every link and anchor leads somewhere, and nothing is loaded from another 
   }
   assert.deepEqual(wrong, []);
 });
+
+const visit = visitor(); // which fails when a page asks another host
+
+test('on a phone, a reader goes along the whole path', () =>
+  visit(`${SITE}index.html`, async (page) => {
+    for (const path of PATH) {
+      const title = /^# (.*)/.exec(readText(path))?.[1] ?? '';
+      await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
+      await page.waitForLoadState();
+      assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, `${path} is too wide`);
+      if (path !== PATH.at(-1)) await page.click('[rel=next]');
+    }
+    assert.equal(await page.locator('[rel=next]').count(), 0);
+  }, { viewport: { width: 390, height: 800 } }));
+
+test('the search leads to a section, by keyboard', () =>
+  visit(`${SITE}docs/api.html`, async (page) => {
+    await page.getByRole('searchbox').fill('disk ful');
+    await page.getByRole('link', { name: 'The disk is full' }).waitFor();
+    await page.keyboard.press('Enter');
+    await page.waitForURL(`${SITE}docs/operations.html#the-disk-is-full`);
+  }));

@@ -36,4 +36,8 @@ input.addEventListener('input', async () => {
 input.addEventListener('keydown', ({ key }) => key === 'Enter' && list.querySelector('a')?.click());
 document.addEventListener('click', ({ target }) => target !== input && list.replaceChildren());
 search.hidden = false;
-document.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest' });
+
+// The menu may be longer than the window.
+const current = document.querySelector('[aria-current]');
+const menu = document.querySelector('.menu');
+if (current !== null) menu.scrollTop = current.offsetTop + 3 * current.offsetHeight - menu.clientHeight;

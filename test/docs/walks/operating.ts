@@ -77,6 +77,10 @@ export const OPERATING: Walks = {
     const servers = await startOnEach(machines, SERVE);
     await one.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
     await one.until('eraft put greeting moved');
+    await one.run(take('eraft backup'));
+    await one.run(take('eraft restore'));
+    servers.push(await one.start(take('./trial')));
+    await one.run(take('eraft scan'), /greeting\s+moved/);
     await one.run(take('eraft status'), /commit.*applied/);
     await stopAll(servers);
     for (const [i, machine] of machines.entries())

@@ -14,7 +14,7 @@ export const CONNECTED = `const store = await (await import('eraft/client')).Cli
 /** "And so on for 2 and 3": a command for one machine, as it reads on another. */
 export function on(number: number, command: string): string {
   return command
-    .replace(/--id \d/, `--id ${number}`)
+    .replaceAll(/(--id |node-)\d/g, `$1${number}`)
     .replaceAll(/((?:listen|advertise) 10\.\d\.0\.)\d/g, `$1${number}`);
 }
 
