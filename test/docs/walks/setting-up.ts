@@ -44,15 +44,14 @@ export const SETTING_UP: Walks = {
     const serve = take('eraft serve');
     await startOnEach(machines, serve);
     await one.run('export ERAFT_ENDPOINTS=10.0.0.1:2460 ERAFT_TLS_CA=eraft-certs/ca.crt');
-    const root = /-token-file \S+/.exec(serve)?.[0];
-    await one.until(`eraft node list -${root}`, voters(3));
+    await one.until('eraft node list --token-file root.token', voters(3));
 
     await one.run(take('cert node 4'));
     const join = on(4, serve).replace('--id 4', '').replace(/--peers \S+/, '--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470');
     await (await lab.machine(4)).start(join);
 
     await one.run(take('cert client'));
-    await one.run(`eraft user add alice --certificate --admin -${root}`);
+    await one.run('eraft user add alice --certificate --admin --token-file root.token');
     const alice = '--tls-cert eraft-certs/client-alice.crt --tls-key eraft-certs/client-alice.key';
     await one.until(`eraft node list ${alice}`, /^4 +learner +yes/m);
 
