@@ -89,7 +89,8 @@ export const NOT_RUN: readonly NotRun[] = [
     why: NO_CONTAINERS,
     check(tool, container, command, file) {
       checkOptions(command);
-      for (const name of [container, file]) assert.ok(readText(tool === 'kubectl' ? KUBERNETES : COMPOSE).includes(name), name);
+      for (const name of [container, file])
+        assert.ok(readText(tool === 'kubectl' ? KUBERNETES : COMPOSE).includes(name), name);
     },
   },
   {

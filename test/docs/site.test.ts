@@ -48,16 +48,20 @@ test('every link and anchor leads somewhere, and nothing is loaded from another 
 const visit = visitor(); // which fails when a page asks another host
 
 test('on a phone, a reader goes along the whole path', () =>
-  visit(`${SITE}index.html`, async (page) => {
-    for (const path of PATH) {
-      const title = /^# (.*)/.exec(readText(path))?.[1] ?? '';
-      await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
-      await page.waitForLoadState();
-      assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, `${path} is too wide`);
-      if (path !== PATH.at(-1)) await page.click('[rel=next]');
-    }
-    assert.equal(await page.locator('[rel=next]').count(), 0);
-  }, { viewport: { width: 390, height: 800 } }));
+  visit(
+    `${SITE}index.html`,
+    async (page) => {
+      for (const path of PATH) {
+        const title = /^# (.*)/.exec(readText(path))?.[1] ?? '';
+        await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
+        await page.waitForLoadState();
+        assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, `${path} is too wide`);
+        if (path !== PATH.at(-1)) await page.click('[rel=next]');
+      }
+      assert.equal(await page.locator('[rel=next]').count(), 0);
+    },
+    { viewport: { width: 390, height: 800 } },
+  ));
 
 test('the search leads to a section, by keyboard', () =>
   visit(`${SITE}docs/api.html`, async (page) => {

@@ -85,8 +85,7 @@ export const BUILDING: Walks = {
 
   async 'docs/api.md'(lab, take) {
     const [one, two, three] = await lab.three();
-    const serve = (n: number) =>
-      `eraft serve --data-dir /var/lib/eraft --listen 10.0.0.${n}:2460 --insecure`;
+    const serve = (n: number) => `eraft serve --data-dir /var/lib/eraft --listen 10.0.0.${n}:2460 --insecure`;
     const others = Promise.all([two, three].map((it, i) => it.start(`${serve(i + 2)} --id ${i + 2} --peers ${PEERS}`)));
     const replica = lab.program(take('store.ready'), take(`on('failed'`), `console.log('ready')`);
     const [first, servers] = await Promise.all([one.start(replica, /^ready/), others]);
