@@ -148,7 +148,7 @@ for (const kind of FRONTS) {
         for (const held of [...replica.held].reverse()) held.answer();
         for (let n = 50; n >= 1; n -= 1) assert.equal(await nextAnswer(client), n);
         await metric(server, 'eraft_client_frames_in_flight', 0);
-        await metric(server, 'eraft_client_bytes_in_flight', 0);
+        await metric(server, 'eraft_client_in_flight_bytes', 0);
         client.ws.terminate();
       });
     });
@@ -186,7 +186,7 @@ for (const kind of FRONTS) {
         assert.deepEqual(await nextError(other), ['ERAFT_OVERLOADED', 1]);
         one.ws.terminate();
         await one.closed();
-        await metric(server, 'eraft_client_bytes_in_flight', 0);
+        await metric(server, 'eraft_client_in_flight_bytes', 0);
         other.send(work(2, 200));
         await replica.holds(2);
         other.ws.terminate();
@@ -308,7 +308,7 @@ for (const kind of FRONTS) {
         await replica.holds(1);
         client.ws.terminate();
         await metric(server, 'eraft_client_frames_in_flight', 0);
-        await metric(server, 'eraft_client_bytes_in_flight', 0);
+        await metric(server, 'eraft_client_in_flight_bytes', 0);
         await metric(server, 'eraft_connections', 0);
         replica.held[0]?.answer();
       });

@@ -235,13 +235,13 @@ for (const kind of FRONTS) {
           'eraft_store_bytes',
           'eraft_proposals_total',
           'eraft_batch_commands_bucket',
-          'eraft_commit_seconds_bucket',
-          'eraft_log_sync_seconds_bucket',
+          'eraft_commit_duration_seconds_bucket',
+          'eraft_log_sync_duration_seconds_bucket',
           'eraft_connections',
         ]) {
           assert.ok(metrics.includes(`\n${name}`), name);
         }
-        assert.match(metrics, /^eraft_commit_seconds_count\{replica="1"\} [1-9]/m);
+        assert.match(metrics, /^eraft_commit_duration_seconds_count\{replica="1"\} [1-9]/m);
       }));
 
     test('without a leader: writes and reads say so in time, and so do stale ones where there are no data yet', () =>

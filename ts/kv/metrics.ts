@@ -1,5 +1,6 @@
 import type { ErrorCode } from '../base/errors.js';
 import type { SnapshotCounts } from '../host/snapshots.js';
+import type { Vitals } from '../proto/vitals.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageStats } from '../storage/index.js';
 import type { TlsStatus } from '../tls/status.js';
@@ -81,7 +82,7 @@ export interface PeerMetrics {
 }
 
 /** Plain numbers of one moment: gauges unless said. */
-export interface MetricsSnapshot extends SnapshotCounts {
+export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
   readonly role: string;
   readonly term: number;
   readonly leader: ReplicaId;
@@ -93,6 +94,8 @@ export interface MetricsSnapshot extends SnapshotCounts {
   readonly shardsHeld: number;
   readonly shardsLed: number;
   readonly shardsBehind: number;
+  /** Of a store that was split: shards with data here whose leader is not known. */
+  readonly shardsLeaderless: number;
   readonly logBytes: number;
   readonly storeBytes: number;
   readonly queuedBytes: number;

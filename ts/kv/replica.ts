@@ -47,6 +47,7 @@ export class ReplicaNode {
   readonly #network: Network;
   readonly #clock: Clock;
   readonly #counters: Counters;
+  readonly #vitals: VitalSigns | undefined;
   #closing: Promise<void> | null = null;
   /** Of calls that wait until this replica is ready. */
   readonly #waiting = new Set<(error: EraftError | null) => void>();
@@ -62,6 +63,7 @@ export class ReplicaNode {
     this.#network = parts.network;
     this.#clock = parts.clock;
     this.#counters = parts.counters;
+    this.#vitals = parts.vitals;
     let known: LeaderHint = parts.service.leader;
     parts.service.onLeaderChange((leader) => {
       if (leader === known) return;
@@ -112,6 +114,9 @@ export class ReplicaNode {
       const events = new EventEmitter<ReplicaEvents>();
       const counters = new Counters();
       const certificates = new Set(tls && [tls]);
+      const vitals = options.environment?.clock
+        ? undefined
+        : new VitalSigns({ host, clock, counters, storage, dir: options.dir });
       const service = new KvService({
         host,
         log: storage.log,
@@ -128,9 +133,7 @@ export class ReplicaNode {
         users: settings.users,
         founders: storage.identity.founders,
         version: build.version,
-        vitals: options.environment?.clock
-          ? undefined
-          : new VitalSigns({ host, clock, counters, storage, dir: options.dir }),
+        vitals,
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
         viewsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
         viewIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
@@ -138,7 +141,10 @@ export class ReplicaNode {
         onState: (role, term) => emitSafely(events, 'state', role, term),
         onFailed: (error) => emitSafely(events, 'failed', error),
       });
-      const node = new ReplicaNode({ id, service, host, storage, network, clock, counters, tls, certificates }, events);
+      const node = new ReplicaNode(
+        { id, service, host, storage, network, clock, counters, vitals, tls, certificates },
+        events,
+      );
       await host.start(service);
       return node;
     } catch (error) {
@@ -209,6 +215,9 @@ export class ReplicaNode {
       lastIndex: node.lastIndex,
       revision: down ? 0 : this.#storage.machine.revision(DEFAULT_GROUP),
       ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.machine)),
+      shardsLeaderless: groups.filter(
+        (each) => each.id !== DEFAULT_GROUP && each.applier.applied > 0 && each.node.leader === 0,
+      ).length,
       logBytes,
       storeBytes,
       queuedBytes,
@@ -217,6 +226,7 @@ export class ReplicaNode {
       syncPendingSeconds: syncPendingMicros / 1e6,
       ...worstOf(this.certificates),
       ...counts,
+      ...this.#vitals?.machine(),
       committedRecords: records.committed,
       appliedRecords: records.applied,
       rejected: { ...rejected },
@@ -280,6 +290,7 @@ interface Parts {
   readonly network: Network;
   readonly clock: Clock;
   readonly counters: Counters;
+  readonly vitals: VitalSigns | undefined;
   readonly tls: Tls | undefined;
   readonly certificates: Set<Tls>;
 }

@@ -50,7 +50,6 @@ export class VitalSigns {
     const since = syncCount - before.syncCount >= RECENT_SYNCS_MIN ? before : { syncCount: 0, syncMicros: 0 };
     const syncs = syncCount - since.syncCount;
     const { bounds, counts } = counters.commitSeconds.snapshot();
-    if (now.at >= this.#nextLookAt) void this.#lookAtMachine();
     return {
       timeMs: this.timeMs,
       startedMs: this.#startedMs,
@@ -64,8 +63,14 @@ export class VitalSigns {
       elections: now.term - before.term,
       receiving: host.problem === '' && host.remark !== '',
       lags: this.#lags(),
-      ...this.#machine,
+      ...this.machine(),
     };
+  }
+
+  /** Open files and disk space, as of the last look. */
+  machine(): Pick<Vitals, 'files' | 'disk'> {
+    if (this.#o.clock.now() >= this.#nextLookAt) void this.#lookAtMachine();
+    return this.#machine;
   }
 
   /** Returns the oldest mark that is recent. */

@@ -1,6 +1,9 @@
 // /metrics: the counters of replica and server as Prometheus text. They are kept elsewhere and read when somebody asks.
+import { performance } from 'node:perf_hooks';
 import { type Metric, Registry } from 'prom-client';
+import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { VERSION } from '../base/version.js';
 import type { RedisCounts } from '../redis/door.js';
 import type { ConnectionCounts } from './connection-hub.js';
 import type { HttpCounts } from './http-api.js';
@@ -54,7 +57,13 @@ export interface MetricsSources {
   readonly logger: Logger;
 }
 
-const ROLES = ['leader', 'follower', 'candidate', 'preCandidate', 'blank', 'unknown', 'failed'] as const;
+const ROLES = ['leader', 'follower', 'candidate', 'preCandidate', 'blank', 'unknown', 'removed', 'failed'] as const;
+/** Told from the start: Prometheus sees no increase in the first value of a series. */
+const NONE_REJECTED: Partial<Record<ErrorCode, number>> = {
+  ERAFT_OVERLOADED: 0,
+  ERAFT_UNAVAILABLE: 0,
+  ERAFT_DISK_FULL: 0,
+};
 
 /** The metrics of one server, in a registry of its own. */
 export class Metrics {
@@ -70,6 +79,7 @@ export class Metrics {
     this.#registerWork();
     this.#registerStorage();
     this.#registerServer();
+    this.#registerProcess();
     if (this.#now.tls !== undefined) this.#registerTls();
     if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
@@ -95,7 +105,7 @@ export class Metrics {
       ROLES.map((name) => ({ value: this.#now.role === name ? 1 : 0, labels: { role: name } }));
     this.#add('eraft_role', '1 for the role that the replica has', 'gauge', role);
     this.#gauge('eraft_term', 'Raft term', (now) => now.term);
-    this.#gauge('eraft_leader', 'Replica id of the leader, 0 when none is known', (now) => now.leader);
+    this.#gauge('eraft_leader_id', 'Replica id of the leader, 0 when none is known', (now) => now.leader);
     this.#gauge('eraft_commit_index', 'Last log index known to be committed', (now) => now.commitIndex);
     this.#gauge('eraft_applied_index', 'Last log index applied to the store', (now) => now.appliedIndex);
     this.#gauge('eraft_last_index', 'Last log index', (now) => now.lastIndex);
@@ -107,7 +117,12 @@ export class Metrics {
       'Shards that this node has no leader of, or has not caught up with',
       (now) => now.shardsBehind,
     );
-    this.#counter('eraft_leader_changes_total', 'Changes of leader seen', (now) => now.leaderChanges);
+    this.#gauge(
+      'eraft_shards_leaderless',
+      'Shards of a split store without a leader here',
+      (now) => now.shardsLeaderless,
+    );
+    this.#counter('eraft_leader_changes_total', 'Changes of leader, in all shards here', (now) => now.leaderChanges);
     const peers = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
       this.#now.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
     this.#add(
@@ -136,7 +151,7 @@ export class Metrics {
       peers((p) => p.droppedMessages),
     );
     this.#add(
-      'eraft_peer_garbage_total',
+      'eraft_peer_malformed_frames_total',
       'Malformed frames from the peer',
       'counter',
       peers((p) => p.garbage),
@@ -150,11 +165,12 @@ export class Metrics {
     this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log records', (now) => now.proposedBytes);
     this.#counter('eraft_committed_records_total', 'Log records committed', (now) => now.committedRecords);
     this.#counter('eraft_applied_records_total', 'Log records applied', (now) => now.appliedRecords);
-    this.#counter('eraft_reads_total', 'Read batches', (now) => now.reads);
+    this.#counter('eraft_read_batches_total', 'Read batches', (now) => now.reads);
+    this.#counter('eraft_read_keys_total', 'Keys read, without scans', (now) => now.readKeys);
     this.#counter('eraft_read_rounds_total', 'Quorum rounds that confirmed reads', (now) => now.readRounds);
-    this.#counter('eraft_scans_total', 'Scan pages', (now) => now.scans);
-    this.#counter('eraft_forwarded_total', 'Frames forwarded to the leader', (now) => now.forwarded);
-    this.#counter('eraft_forwarded_in_total', 'Frames forwarded here by followers', (now) => now.forwardedIn);
+    this.#counter('eraft_scan_pages_total', 'Scan pages', (now) => now.scans);
+    this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (now) => now.forwarded);
+    this.#counter('eraft_forwards_received_total', 'Frames forwarded here by followers', (now) => now.forwardedIn);
     this.#gauge('eraft_proposals_in_flight', 'Batches proposed and not answered', (now) => now.proposalsInFlight);
     this.#gauge('eraft_reads_waiting', 'Read batches not answered', (now) => now.readsWaiting);
     this.#gauge('eraft_watchers', 'Watches and locks that wait for a change', (now) => now.watchers);
@@ -164,9 +180,13 @@ export class Metrics {
       (now) => now.framesWaitingForLeader,
     );
     this.#gauge('eraft_forwards_pending', 'Forwarded frames not answered', (now) => now.forwardsPending);
-    this.#histogram('eraft_commit_seconds', 'From proposal to reply', (now) => now.commitSeconds);
+    this.#histogram(
+      'eraft_commit_duration_seconds',
+      'Time of a write, from proposal to reply',
+      (now) => now.commitSeconds,
+    );
     this.#histogram('eraft_batch_commands', 'Commands in one log record', (now) => now.batchCommands);
-    this.#add('eraft_rejected_total', 'Requests refused by replica or server, by error code', 'counter', () =>
+    this.#add('eraft_rejected_requests_total', 'Requests refused by replica or server, by error code', 'counter', () =>
       this.#rejected(),
     );
   }
@@ -175,26 +195,34 @@ export class Metrics {
     this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (now) => now.logBytes);
     this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (now) => now.storeBytes);
     this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (now) => now.snapshotBytes);
-    this.#gauge('eraft_snapshot_index', 'Last log index in it, 0 if there is none', (now) => now.snapshotIndex);
+    this.#gauge('eraft_snapshot_index', 'Last log index in the last snapshot, or 0', (now) => now.snapshotIndex);
     this.#gauge('eraft_snapshot_streams', 'Snapshots on their way to followers', (now) => now.snapshotStreams);
     this.#gauge('eraft_snapshot_installing', '1 while a snapshot is being installed', (now) => now.snapshotInstalling);
     this.#counter('eraft_snapshots_made_total', 'Snapshots made', (now) => now.snapshotsMade);
     this.#counter('eraft_snapshots_sent_total', 'Snapshots taken by followers', (now) => now.snapshotsSent);
     this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (now) => now.snapshotsInstalled);
     this.#counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', (now) => now.snapshotSentBytes);
-    this.#counter('eraft_snapshot_received_bytes_total', 'Bytes received', (now) => now.snapshotReceivedBytes);
+    this.#counter(
+      'eraft_snapshot_received_bytes_total',
+      'Bytes of snapshots received',
+      (now) => now.snapshotReceivedBytes,
+    );
     this.#gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', (now) => now.queuedBytes);
     this.#gauge(
       'eraft_log_damaged',
       '1 while this replica does not vote since its log was damaged',
       (now) => now.logDamaged,
     );
+    this.#gauge('eraft_disk_size_bytes', 'Size of the disk of the data folder', (now) => now.disk?.bytes);
+    this.#gauge('eraft_disk_available_bytes', 'Space left for the data folder', (now) => now.disk?.freeBytes);
     this.#gauge('eraft_disk_full', '1 while writes are refused since the disk is full', (now) => now.diskFull);
     const pending = 'How long the present sync of the log has been running, 0 when none is';
     this.#gauge('eraft_log_sync_pending_seconds', pending, (now) => now.syncPendingSeconds);
-    this.#histogram('eraft_log_sync_seconds', 'Duration of a sync of the log', (now) => syncSeconds(now.storage));
+    this.#histogram('eraft_log_sync_duration_seconds', 'Duration of a sync of the log', (now) =>
+      syncSeconds(now.storage),
+    );
     const part = (name: string, help: string, read: (stats: Stats) => number): void =>
-      this.#add(name, help, 'gauge', () => (this.#now.storage ? [{ value: read(this.#now.storage), labels: {} }] : []));
+      this.#gauge(name, help, ({ storage }) => storage && read(storage));
     part('eraft_log_segments', 'Files of the log', (stats) => stats.logSegments);
     part(
       'eraft_store_memtable_bytes',
@@ -210,8 +238,8 @@ export class Metrics {
 
   #registerRedis(redis: RedisCounts): void {
     this.#gauge('eraft_redis_connections', 'Connections of Redis clients', () => redis.connections);
-    this.#counter('eraft_redis_connections_opened_total', 'Those that were opened', () => redis.opened);
-    this.#counter('eraft_redis_connections_dropped_total', 'Those refused or closed for a limit', () => redis.dropped);
+    this.#counter('eraft_redis_connections_opened_total', 'Redis connections opened', () => redis.opened);
+    this.#counter('eraft_redis_connections_dropped_total', 'Redis connections ended for a limit', () => redis.dropped);
     this.#counter('eraft_redis_commands_total', 'Redis commands received', () => redis.commands);
     this.#counter('eraft_redis_errors_total', 'Redis commands answered with an error', () => redis.errors);
     this.#gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', () => redis.subscriptions);
@@ -220,95 +248,64 @@ export class Metrics {
 
   #registerServer(): void {
     const { connections: ws, http } = this.#sources;
-    const one = (read: () => number) => (): Sample[] => [{ value: read(), labels: {} }];
-    this.#add(
-      'eraft_connections',
-      'WebSocket connections of clients',
-      'gauge',
-      one(() => ws.connectionsNow),
-    );
-    this.#add(
-      'eraft_connections_opened_total',
-      'WebSocket connections opened',
-      'counter',
-      one(() => ws.opened),
-    );
+    this.#gauge('eraft_connections', 'WebSocket connections of clients', () => ws.connectionsNow);
+    this.#counter('eraft_connections_opened_total', 'WebSocket connections opened', () => ws.opened);
     const slow = 'Connections closed since their answers were not read';
-    this.#add(
-      'eraft_connections_closed_slow_total',
-      slow,
-      'counter',
-      one(() => ws.closedSlow),
-    );
-    this.#add(
-      'eraft_connections_paused_total',
-      'Pauses of slow readers',
-      'counter',
-      one(() => ws.paused),
-    );
-    this.#add(
-      'eraft_client_frames_total',
-      'Frames received from clients',
-      'counter',
-      one(() => ws.frames),
-    );
-    this.#add(
-      'eraft_client_frames_in_flight',
-      'Frames not answered',
-      'gauge',
-      one(() => ws.framesInFlightNow),
-    );
-    this.#add(
-      'eraft_client_bytes_in_flight',
-      'Their bytes',
-      'gauge',
-      one(() => ws.bytesInFlightNow),
-    );
-    this.#add(
+    this.#counter('eraft_connections_closed_slow_total', slow, () => ws.closedSlow);
+    this.#counter('eraft_connections_paused_total', 'Pauses of slow readers', () => ws.paused);
+    this.#counter('eraft_client_frames_total', 'Frames received from clients', () => ws.frames);
+    this.#gauge('eraft_client_frames_in_flight', 'Frames not answered', () => ws.framesInFlightNow);
+    this.#gauge('eraft_client_in_flight_bytes', 'Bytes of frames not answered', () => ws.bytesInFlightNow);
+    this.#gauge(
       'eraft_client_unread_bytes',
       'Answers that clients have not read, also over HTTP',
-      'gauge',
-      one(() => this.#sources.unread.bytes),
+      () => this.#sources.unread.bytes,
     );
-    this.#add(
-      'eraft_http_requests_total',
-      'HTTP requests',
-      'counter',
-      one(() => http.requests),
-    );
-    this.#add(
-      'eraft_http_requests_in_flight',
-      'HTTP requests not answered',
-      'gauge',
-      one(() => http.inFlightNow),
-    );
-    this.#add(
+    this.#counter('eraft_http_requests_total', 'HTTP requests', () => http.requests);
+    this.#gauge('eraft_http_requests_in_flight', 'HTTP requests not answered', () => http.inFlightNow);
+    this.#counter(
       'eraft_log_lines_dropped_total',
       'Lines of the text log that standard error did not take',
-      'counter',
-      one(() => this.#sources.logger.dropped ?? 0),
+      () => this.#sources.logger.dropped ?? 0,
     );
-    const rss = 'Resident memory of the process';
-    this.#add(
-      'process_resident_memory_bytes',
-      rss,
-      'gauge',
-      one(() => process.memoryUsage.rss()),
+    this.#counter(
+      'eraft_log_lines_suppressed_total',
+      'Lines of the text log that were left out as repeats',
+      () => this.#sources.logger.suppressed ?? 0,
     );
+  }
+
+  /** `process_…`: as all of Prometheus' client libraries name them. */
+  #registerProcess(): void {
+    const labels = { version: VERSION, nodejs_version: process.versions.node };
+    this.#add('eraft_build_info', 'Always 1; the labels are the versions', 'gauge', () => [{ value: 1, labels }]);
+    this.#counter(
+      'eraft_event_loop_busy_seconds_total',
+      'Time in which the event loop was not idle',
+      () => performance.eventLoopUtilization().active / 1e3,
+    );
+    this.#gauge('process_start_time_seconds', 'Start of the process, as Unix time', () => performance.timeOrigin / 1e3);
+    this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());
     const cpu = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
-    this.#add('process_cpu_seconds_total', 'CPU time of the process', 'counter', one(cpu));
+    this.#counter('process_cpu_seconds_total', 'CPU time of the process', cpu);
+    this.#gauge('process_open_fds', 'Open files and connections', (now) => now.files?.open);
+    this.#gauge('process_max_fds', 'Limit of open files and connections', (now) => now.files?.max);
   }
 
   #rejected(): Sample[] {
-    const sum = new Map<string, number>(Object.entries(this.#now.rejected));
+    const sum = new Map<string, number>(Object.entries({ ...NONE_REJECTED, ...this.#now.rejected }));
     for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
     const { rejected } = this.#sources.http;
     if (rejected > 0) sum.set('ERAFT_OVERLOADED', (sum.get('ERAFT_OVERLOADED') ?? 0) + rejected);
     return [...sum].map(([code, value]) => ({ value, labels: { code } }));
   }
 
-  #gauge(name: string, help: string, read: (now: MetricsSnapshot) => number): void {
-    this.#add(name, help, 'gauge', () => [{ value: read(this.#now), labels: {} }]);
+  /** What is not known has no sample. */
+  #gauge(name: string, help: string, read: (now: MetricsSnapshot) => number | undefined): void {
+    this.#add(name, help, 'gauge', () => {
+      const value = read(this.#now);
+      return value === undefined ? [] : [{ value, labels: {} }];
+    });
   }
 
   #counter(name: string, help: string, read: (now: MetricsSnapshot) => number): void {
