@@ -1,0 +1,17 @@
+# Reads a cluster with TLS and access control. Paths are relative to this file. See docs/monitoring.md.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files: [alerts.yml]
+
+scrape_configs:
+  - job_name: eraft
+    scheme: https
+    tls_config:
+      ca_file: eraft-ca.crt
+    authorization:
+      credentials_file: eraft.token
+    static_configs:
+      # Every node by a name that its certificate has; never a load balancer.
+      - targets: ["10.0.0.1:2460", "10.0.0.2:2460", "10.0.0.3:2460"]

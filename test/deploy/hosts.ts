@@ -1,0 +1,67 @@
+// What all examples of deploy/ have in common: three hosts that run their command lines, and what such a cluster has to do.
+import assert from 'node:assert/strict';
+import { ROOT } from '../checks/sources.js';
+import type { Lab, Machine, Running } from '../docs/lab.js';
+
+export interface Host {
+  readonly machine: Machine;
+  /** As clients dial it. */
+  readonly name: string;
+  readonly command: string;
+  /** Commands that succeed while it is well. */
+  readonly probes: readonly string[];
+}
+
+export const AS_ROOT = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
+
+export function quoted(words: readonly string[]): string {
+  return words.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
+}
+
+/** The machine 10.0.0.`number` with an empty /run, in a folder with deploy/. @param hosts - lines for /etc/hosts */
+export async function machineIn(
+  lab: Lab,
+  folder: string,
+  number: number,
+  hosts: readonly string[] = [],
+): Promise<Machine> {
+  const machine = await lab.machine(number);
+  await machine.run(
+    `mkdir -p ${folder} && cd ${folder} && ln -sfn '${ROOT}/deploy' deploy && mount -t tmpfs tmpfs /run`,
+  );
+  await machine.run(
+    `printf '%s\\n' ${quoted(['127.0.0.1 localhost', ...hosts])} > /etc/hosts.new && mv /etc/hosts{.new,}`,
+  );
+  return machine;
+}
+
+export function start({ machine, command }: Host): Promise<Running> {
+  return machine.start(`cd / && exec setpriv --no-new-privs --bounding-set=-all ${command}`);
+}
+
+export async function probe({ machine, probes }: Host): Promise<void> {
+  for (const command of probes) await machine.until(command);
+}
+
+/** Starts a cluster, tries its doors, and restarts its first node. It has the key `greeting` then. */
+export async function tryCluster(operator: Machine, hosts: readonly Host[]): Promise<Running[]> {
+  const [first] = hosts;
+  assert.ok(first && hosts.length === 3);
+  const nodes = await Promise.all(hosts.map(start));
+  await Promise.all(hosts.map(probe));
+  await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${AS_ROOT}`);
+  const curl = 'curl --cacert eraft-certs/ca.crt';
+  const token = '--oauth2-bearer $(cat eraft-certs/root.token)';
+  for (const { name } of hosts) {
+    await operator.run(`! ${curl} https://${name}:2460/v1/kv/greeting`, /401/);
+    await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
+  }
+  await nodes[0]?.stop();
+  await nodes[0]?.says(/"stopped"/);
+  for (const command of first.probes) await first.machine.run(`! ${command}`);
+  nodes[0] = await start(first);
+  await nodes[0].says(/data recovered/);
+  await probe(first);
+  await operator.until(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
+  return nodes;
+}

@@ -1,0 +1,29 @@
+// The alert rules, judged by promtool. prometheus.ts shows that a real cluster has the series which they name.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { test } from 'node:test';
+import { parse } from 'yaml';
+import { ROOT, readText } from '../checks/sources.js';
+import { checkOptions, isName, isOption, optionsIn } from '../docs/names.js';
+import { PROGRAMS } from './programs.js';
+
+const CASES = 'test/monitoring/alerts.test.yml';
+
+test('each alert fires when it should, and not before', () => {
+  const env = { PATH: `${process.env.PATH}:${PROGRAMS}` };
+  const ran = spawnSync('promtool', ['test', 'rules', CASES], { cwd: ROOT, env, encoding: 'utf8' });
+  assert.equal(ran.status, 0, `${ran.error ?? ran.stdout + ran.stderr}`);
+});
+
+test('each alert has such a case, and a remedy whose commands and options exist', () => {
+  for (const { alert, labels, annotations } of parse(readText('deploy/prometheus/alerts.yml')).groups[0].rules) {
+    assert.ok(readText(CASES).includes(`alertname="${alert}"`), alert);
+    assert.match(labels.severity, /^(critical|warning)$/);
+    assert.ok(annotations.summary && annotations.remedy, alert);
+    for (const [, line] of annotations.remedy.matchAll(/`(eraft [^`]+)`/g)) {
+      assert.ok(isName(line), line);
+      checkOptions(line);
+    }
+    for (const option of optionsIn(annotations.remedy)) assert.ok(isOption(option), option);
+  }
+});

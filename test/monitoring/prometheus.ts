@@ -1,0 +1,104 @@
+// A real Prometheus reads a real cluster, with the files of deploy/: every query has data, and alerts follow what happens.
+import assert from 'node:assert/strict';
+import { parse } from 'yaml';
+import { readText } from '../checks/sources.js';
+import { machineIn, quoted } from '../deploy/hosts.js';
+import type { Lab, Machine, Running } from '../docs/lab.js';
+import { PEERS, type Take } from '../docs/walks/walk.js';
+import { PROGRAMS } from './programs.js';
+import { until } from './until.js';
+
+const API = 'http://127.0.0.1:9090/api/v1';
+const CURL = 'curl --cacert eraft-certs/ca.crt';
+const RULES: { alert: string; expr: string }[] = parse(readText('deploy/prometheus/alerts.yml')).groups[0].rules;
+
+interface Sample {
+  readonly metric: Record<string, string>;
+  readonly value: [time: number, value: string];
+}
+
+async function query(machine: Machine, expr: string): Promise<Sample[]> {
+  const filled = expr.replaceAll('$job', 'eraft').replaceAll('$instance', '.*').replaceAll('$__rate_interval', '5m');
+  return JSON.parse(await machine.run(`curl ${API}/query --data-urlencode ${quoted([`query=${filled}`])}`)).data.result;
+}
+
+function hasData(machine: Machine, expr: string): Promise<void> {
+  return until(async () =>
+    assert.ok(
+      (await query(machine, expr)).some(({ value }) => Number.isFinite(Number(value[1]))),
+      `no data: ${expr}`,
+    ),
+  );
+}
+
+/** Waits until these alerts, and no others, are pending or firing. Those about speed and space are up to the machine. */
+function alertsAre(machine: Machine, expected: readonly string[]): Promise<void> {
+  return until(async () => {
+    const active = await query(machine, 'count by (alertname) (ALERTS{alertname!~".*(Slow|Often|FillsUp)"})');
+    assert.deepEqual(
+      active.map(({ metric }) => metric.alertname).sort(),
+      expected.map((name) => `Eraft${name}`),
+    );
+  });
+}
+
+async function startNode(lab: Lab, id: number): Promise<Running> {
+  const machine = await lab.machine(id);
+  return await machine.start(
+    `cd prometheus/eraft-certs && exec eraft serve --id ${id} --data-dir /var/lib/eraft --listen 10.0.0.${id}:2460 --peers ${PEERS} ` +
+      `--redis-listen 127.0.0.1:6379 --auth --root-token-file root.token --tls-ca ca.crt --tls-cert node-${id}.crt --tls-key node-${id}.key`,
+  );
+}
+
+async function checkQueries(machine: Machine): Promise<void> {
+  const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
+  for (const { title, targets = [] } of panels) {
+    const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
+    for (const { expr } of targets) await hasData(machine, isUnderLoad ? `${expr} > 0` : expr);
+  }
+  for (const { query: text } of templating.list.slice(1)) {
+    const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(text) ?? [];
+    assert.ok((await query(machine, series))[0]?.metric[label], text);
+  }
+  // A rule whose series does not exist is silent for ever.
+  for (const { expr } of RULES)
+    for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await hasData(machine, series);
+}
+
+export async function tryPrometheus(lab: Lab, take: Take): Promise<void> {
+  const machine = await machineIn(lab, 'prometheus', 9);
+  await machine.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
+  const nodes = await Promise.all([1, 2, 3].map((id) => startNode(lab, id)));
+  await machine.run(`export PATH="$PATH:${PROGRAMS}" ERAFT_ENDPOINTS=10.0.0.1:2460 ERAFT_TIMEOUT_MS=60000`);
+  await machine.run('export ERAFT_TLS_CA=eraft-certs/ca.crt ERAFT_TOKEN_FILE=eraft-certs/root.token');
+  await machine.run(['install', 'cp deploy', 'cp eraft-certs', 'user add', 'promtool'].map(take).join(' && '));
+  await machine.run(`sed -i 's/15s/1s/' monitoring/prometheus.yml`);
+  await machine.start(take('--config.file'), /ready to receive/);
+  await machine.run('eraft shard split m');
+  await hasData(machine, 'sum(up) == 3');
+
+  const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
+  await machine.until(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
+  const text = await machine.run(
+    `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
+  );
+  await machine.run('promtool check metrics < metrics', /^$/);
+  for (const page of ['monitoring', 'operations', 'encryption', 'configuration']) {
+    for (const [name] of readText(`docs/${page}.md`).matchAll(/(?<=`)eraft_\w+(?=`)/g))
+      assert.ok(text.includes(`# TYPE ${name} `), name);
+  }
+  await checkQueries(machine);
+  await alertsAre(machine, []);
+
+  await machine.run('eraft cert node 1 10.0.0.1 --force --days 7');
+  for (const node of nodes.slice(1)) await node.stop('KILL');
+  await alertsAre(machine, [
+    'CertificateExpiresSoon',
+    'NoLeader',
+    'NodeBehind',
+    'NodeDown',
+    'PeerUnreachable',
+    'ShardWithoutLeader',
+  ]);
+  assert.doesNotMatch(await machine.run(`curl ${API}/rules`), /"health":"err"|error expanding/);
+}
