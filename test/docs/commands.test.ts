@@ -6,10 +6,11 @@ import { checkOptions, isName, isOption, optionsIn } from './names.js';
 import { NOT_RUN } from './not-run.js';
 import { PAGES, type Snippet, snippetsOf } from './pages.js';
 import { BUILDING } from './walks/building.js';
+import { DEPLOYING } from './walks/deploying.js';
 import { OPERATING } from './walks/operating.js';
 import { SETTING_UP } from './walks/setting-up.js';
 
-const WALKS = { ...BUILDING, ...SETTING_UP, ...OPERATING };
+const WALKS = { ...BUILDING, ...DEPLOYING, ...SETTING_UP, ...OPERATING };
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL = [...SNIPPETS.values()].flat();
 /** These pages name the options of the benches and the simulator. */

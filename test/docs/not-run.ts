@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
 import { ROOT, readText } from '../checks/sources.js';
-import { checkOptions, optionsIn } from './names.js';
+import { optionsIn } from './names.js';
 
 interface NotRun {
   /** Of a command without its comment. */
@@ -85,15 +85,6 @@ export const NOT_RUN: readonly NotRun[] = [
     check: () => assert.match(readText('deploy/docker/Dockerfile'), /^HEALTHCHECK /m, 'nothing to wait for'),
   },
   {
-    pattern: /^(docker compose|kubectl) exec (\S+) (?:-- )?(eraft .* --token-file (\S+))$/,
-    why: NO_CONTAINERS,
-    check(tool, container, command, file) {
-      checkOptions(command);
-      for (const name of [container, file])
-        assert.ok(readText(tool === 'kubectl' ? KUBERNETES : COMPOSE).includes(name), name);
-    },
-  },
-  {
     pattern: /^kubectl create secret generic (\w+) --from-file=eraft-certs\/(\S+)$/,
     why: NO_CONTAINERS,
     check(name, files) {
@@ -107,5 +98,10 @@ export const NOT_RUN: readonly NotRun[] = [
     pattern: /^kubectl apply -f (\S+)$/,
     why: NO_CONTAINERS,
     check: (file) => assert.equal(file, KUBERNETES),
+  },
+  {
+    pattern: /^useradd .* (\w+)$/,
+    why: 'the machines of the lab have one user',
+    check: (name) => assert.ok(readText(`deploy/systemd/${name}.service`).includes(`\nUser=${name}\n`)),
   },
 ];

@@ -111,6 +111,12 @@ describe('the packages of a release', () => {
     assert.equal(await node(folder, 'adapters.cjs'), 'keyv::b\nlevel:a\nunstorage:c\n');
   });
 
+  test('bring spans, and the files for deployment', async () => {
+    await writeFile(join(folder, 'spans.mjs'), `(await import('eraft/opentelemetry')).instrument();\n${ESM}`);
+    assert.equal(await node(folder, 'spans.mjs'), PRINTED);
+    assert.ok(existsSync(join(folder, 'node_modules/eraft/deploy/prometheus/alerts.yml')));
+  });
+
   test('serve from a store', async () => {
     const serve = `console.log((await fetch('http://' + (await store.serve({ listen: '127.0.0.1:0' })).address + '/metrics')).status);`;
     await writeFile(join(folder, 'serve.mjs'), ESM.replace('await store.put', `${serve} await store.put`));

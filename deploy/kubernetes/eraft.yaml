@@ -1,0 +1,152 @@
+# Three nodes with TLS and access control, for Kubernetes 1.31 or newer. It expects the Secret "eraft". See docs/deployment.md.
+
+# A file for each pod, since a pod that loses its volume comes back as another node.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: eraft
+data:
+  eraft-1.toml: |
+    id = 1
+    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
+    tlsCert = "/etc/eraft/secrets/node-1.crt"
+    tlsKey = "/etc/eraft/secrets/node-1.key"
+  eraft-2.toml: |
+    id = 2
+    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
+    tlsCert = "/etc/eraft/secrets/node-2.crt"
+    tlsKey = "/etc/eraft/secrets/node-2.key"
+  eraft-3.toml: |
+    id = 3
+    peers = "1=eraft-1.eraft:2470,2=eraft-2.eraft:2470,3=eraft-3.eraft:2470"
+    tlsCert = "/etc/eraft/secrets/node-3.crt"
+    tlsKey = "/etc/eraft/secrets/node-3.key"
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: eraft
+spec:
+  clusterIP: None
+  # Nodes get ready only after they have found each other.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: eraft }
+  ports:
+    - { name: clients, port: 2460 }
+    - { name: peers, port: 2470 }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: eraft
+spec:
+  serviceName: eraft
+  replicas: 3
+  ordinals: { start: 1 }
+  # The first pod cannot get ready alone. Updates still go one by one.
+  podManagementPolicy: Parallel
+  # Ready means that it serves. This is its time to catch up before the next one stops.
+  minReadySeconds: 30
+  selector:
+    matchLabels: { app.kubernetes.io/name: eraft }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: eraft }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 40
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      # Remove this to try it on fewer than three machines.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app.kubernetes.io/name: eraft }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: eraft }
+      containers:
+        - name: eraft
+          image: registry.example.com/eraft:0.1.0
+          args:
+            - serve
+            - --config=/etc/eraft/nodes/$(POD).toml
+            - --advertise=$(POD).eraft.$(NAMESPACE).svc:2460
+            # The full name is in the pod's own hosts file; DNS may still know its last address.
+            - --peer-listen=$(POD).eraft.$(NAMESPACE).svc.cluster.local:2470
+            - --auth
+            - --root-token-file=/etc/eraft/secrets/root.token
+          env:
+            - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: ERAFT_TLS_CA, value: /etc/eraft/secrets/ca.crt }
+          ports:
+            - { name: clients, containerPort: 2460 }
+            - { name: peers, containerPort: 2470 }
+          # /health needs no leader, and answers while the data are recovered.
+          livenessProbe:
+            httpGet: { scheme: HTTPS, port: clients, path: /health }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { scheme: HTTPS, port: clients, path: /ready }
+            timeoutSeconds: 3
+            periodSeconds: 5
+          # No limit for the processor: a throttled leader holds up every write.
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/eraft }
+            - { name: nodes, mountPath: /etc/eraft/nodes, readOnly: true }
+            - { name: secrets, mountPath: /etc/eraft/secrets, readOnly: true }
+      volumes:
+        - { name: nodes, configMap: { name: eraft } }
+        - { name: secrets, secret: { secretName: eraft, defaultMode: 0440 } }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 20Gi }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: eraft
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: eraft }
+---
+# Only nodes reach the port for nodes.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: eraft
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: eraft }
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: 2460 }]
+    - ports: [{ port: 2470 }]
+      from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: eraft }

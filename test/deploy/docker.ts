@@ -1,0 +1,45 @@
+// deploy/docker: a host of the lab stands for each container, with its variables, secrets, command and health check.
+import assert from 'node:assert/strict';
+import { parse } from 'yaml';
+import { readText } from '../checks/sources.js';
+import type { Lab } from '../docs/lab.js';
+import { stopAll, type Take } from '../docs/walks/walk.js';
+import { AS_ROOT, type Host, machineIn, quoted, tryCluster } from './hosts.js';
+
+const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
+const after = (start: string): string[] => DOCKERFILE.match(new RegExp(`(?<=^${start} ).*`, 'gm')) ?? [];
+const words = (start: string): string[] => JSON.parse(after(start).join());
+
+export const IMAGE = { variables: after('ENV'), entrypoint: words('ENTRYPOINT') };
+
+export async function tryDocker(lab: Lab, take: Take): Promise<void> {
+  const { services, secrets } = parse(readText('deploy/docker/compose.yaml'), { merge: true });
+  const names = Object.keys(services);
+  const dns = names.map((name, i) => `10.0.0.${11 + i} ${name}`);
+  const operator = await machineIn(lab, 'docker', 19, dns);
+  await operator.run(`! env ${quoted([...IMAGE.variables, ...IMAGE.entrypoint, ...words('CMD')])}`, /not protected/);
+  await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(take).join(' && '));
+  const hosts: Host[] = [];
+  for (const [i, name] of names.entries()) {
+    const { environment, command, secrets: mounted } = services[name];
+    const machine = await machineIn(lab, 'docker', 11 + i, dns);
+    for (const { source, target } of mounted)
+      await machine.run(`install -D ${secrets[source].file} /run/secrets/${target}`);
+    await machine.run(
+      `export ${quoted([...IMAGE.variables, ...Object.entries(environment).map((pair) => pair.join('='))])}`,
+    );
+    hosts.push({
+      machine,
+      name,
+      command: quoted([...IMAGE.entrypoint, ...command]),
+      probes: [quoted(words('HEALTHCHECK .* CMD'))],
+    });
+  }
+  const nodes = await tryCluster(operator, hosts);
+  assert.ok(hosts[0]);
+  const { machine } = hosts[0];
+  await machine.run(take('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
+  // As from the host: 127.0.0.1 leads to a node, and the names of the others to nothing.
+  await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${AS_ROOT}'`);
+  await stopAll(nodes);
+}
