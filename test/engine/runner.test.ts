@@ -29,7 +29,10 @@ class Slow extends List {
 
 test('pieces come back as they were, however they are cut', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
-    assert.deepEqual(await Readable.from(piecesOf(chunksOf(pieces, size))).toArray(), pieces),
+    assert.deepEqual(
+      await Readable.from(piecesOf(chunksOf(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length)).toArray(),
+      pieces,
+    ),
   );
   await fc.assert(property);
 });

@@ -72,8 +72,14 @@ export function decodeCursor(cursor: unknown, range: Range): Trail[] {
   const ascends =
     trails.length === 1 ||
     trails.every(({ first, end }, i) => compareBytes(first, end) < 0 || (end.length === 0 && i === trails.length - 1));
-  if (!ascends || new Set(trails.map(({ group }) => group)).size < trails.length) throw noCursor();
+  if (!ascends || !trails.every(staysWithin) || new Set(trails.map(({ group }) => group)).size < trails.length)
+    throw noCursor();
   if (!equalBytes(trails[0]?.first ?? NONE, range.first) || !equalBytes(bytes(last), range.end))
     throw new RangeError('the cursor is of a watch of other keys: give the same key, prefix or range');
   return trails;
+}
+
+function staysWithin({ first, end, unsent }: Trail): boolean {
+  if (unsent.length === 0 || equalBytes(unsent, first)) return true;
+  return compareBytes(first, unsent) < 0 && (end.length === 0 || compareBytes(unsent, end) <= 0);
 }

@@ -6,6 +6,7 @@
 // ```
 // `origin` is drawn when a replica is opened, `sequence` counts its batches; both are doubles. By them it finds who waits for the results.
 import type { Bytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 
 const HEAD_BYTES = 16;
@@ -44,13 +45,17 @@ export class BatchWriter {
   }
 }
 
+/** @throws EraftError ERAFT_DATA_DAMAGED */
 export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
   const view = new DataView(buffer, byteOffset, length);
   const commands: Uint8Array[] = [];
-  for (let at = HEAD_BYTES; at < length; ) {
+  let at = HEAD_BYTES;
+  while (at + LENGTH_BYTES <= length) {
     const bytes = view.getUint32(at, true);
+    if (at + LENGTH_BYTES + bytes > length) break;
     commands.push(new Uint8Array(buffer, byteOffset + at + LENGTH_BYTES, bytes));
     at += LENGTH_BYTES + bytes;
   }
+  if (at !== length) throw new EraftError('ERAFT_DATA_DAMAGED', 'a batch of the journal is cut off: restore a backup');
   return { origin: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
 }

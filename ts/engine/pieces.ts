@@ -1,5 +1,6 @@
 // The pieces of a snapshot, each behind its length (u32, little-endian), cut into chunks of one size.
 import { type Bytes, demandBytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
 
 const LENGTH_BYTES = 4;
 
@@ -30,9 +31,10 @@ export async function* chunksOf(
   if (filled > 0) yield chunk.subarray(0, filled);
 }
 
-/** Each piece has memory of its own. */
-export async function* piecesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/** Each piece has memory of its own. @param bytes - of all chunks. @throws EraftError ERAFT_DATA_DAMAGED */
+export async function* piecesOf(chunks: AsyncIterable<Uint8Array>, bytes: number): AsyncGenerator<Uint8Array> {
   const length = Buffer.alloc(LENGTH_BYTES);
+  let left = bytes;
   let target: Uint8Array = length;
   let filled = 0;
   for await (let rest of chunks) {
@@ -40,8 +42,11 @@ export async function* piecesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerat
       target.set(rest.subarray(0, target.length - filled), filled);
       rest = rest.subarray(target.length - filled);
       filled = 0;
-      if (target === length) target = new Uint8Array(length.readUInt32LE());
-      else {
+      left -= target.length;
+      if (target === length) {
+        if (length.readUInt32LE() > left) throw cutOff();
+        target = new Uint8Array(length.readUInt32LE());
+      } else {
         yield target;
         target = length;
       }
@@ -49,4 +54,9 @@ export async function* piecesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerat
     target.set(rest, filled);
     filled += rest.length;
   }
+  if (left !== 0) throw cutOff();
+}
+
+function cutOff(): EraftError {
+  return new EraftError('ERAFT_DATA_DAMAGED', 'the snapshot of the state machine is cut off: restore a backup');
 }

@@ -141,6 +141,7 @@ export class Runner {
           throw error;
         }
       })(this.#rows.chunks(head)),
+      head.bytes,
     );
     try {
       await this.#machine.restore(pieces);

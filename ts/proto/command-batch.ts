@@ -14,7 +14,7 @@ import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
 import { assertLittleEndian, ByteScratch, WordScratch } from './scratch.js';
-import { malformed, readU64, TableReader } from './table.js';
+import { malformed, readI64, TableReader } from './table.js';
 
 export const COMMAND = {
   put: 1,
@@ -236,11 +236,7 @@ export function decodeBatchHead(body: Uint8Array): BatchHead {
 
 /** What the session of the batch was registered with, as 16 hex digits. For tools and tests. */
 export function decodeSecret(body: Uint8Array): string {
-  const halves = new TableReader(body).u64Halves(3);
-  return halves
-    .toReversed()
-    .map((half) => half.toString(16).padStart(8, '0'))
-    .join('');
+  return new TableReader(body).hex(3);
 }
 
 /** One header of a batch with its bytes (views of the body). For tools and tests: a server never looks. */
@@ -266,14 +262,13 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
     const keyEnd = at + table.view.getUint32(h + 4, true);
     const valueEnd = keyEnd + table.view.getUint32(h + 8, true);
     if (valueEnd > end) throw malformed('command longer than the data');
-    const high = table.view.getInt32(h + 20, true);
     commands.push({
       kind: table.view.getUint8(h),
       flags: table.view.getUint8(h + 1),
       parts: table.view.getUint16(h + 2, true),
       key: body.subarray(at, keyEnd),
       value: body.subarray(keyEnd, valueEnd),
-      number: high < 0 ? high * TWO_32 + table.view.getUint32(h + 16, true) : readU64(table.view, h + 16),
+      number: readI64(table.view, h + 16),
     });
     at = valueEnd;
   }

@@ -1,11 +1,11 @@
-import { Builder, ByteBuffer } from 'flatbuffers';
+import { Builder } from 'flatbuffers';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState } from '../raft/configuration.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
-import { malformed } from './table.js';
+import { malformed, TableReader } from './table.js';
 
 /** What a member is, as a sum: a voter that stays while the group passes from one configuration to the next is both. */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
@@ -80,44 +80,38 @@ export function encodeGroupConf({ members, nextId, voters, level, parent }: Grou
   return b.asUint8Array().slice();
 }
 
-/**
- * The generated reader does not check offsets, so every member read is held against what a member list can be.
- *
- * @throws EraftError ERAFT_BAD_REQUEST: ids out of order, twice or 0, roles that no member has, nobody who votes
- */
+/** @throws EraftError ERAFT_BAD_REQUEST: ids out of order, twice or 0, roles that no member has, nobody who votes */
 export function decodeGroupConf(bytes: Uint8Array): GroupConf {
   try {
-    if (bytes.length < 8) throw malformed('it is too short');
-    return read(ConfTable.getRootAsConfState(new ByteBuffer(bytes)));
+    return read(bytes);
   } catch (error) {
     throw malformed(`a list of members that cannot be read: ${error instanceof Error ? error.message : String(error)}`);
   }
 }
 
-function read(table: ConfTable): GroupConf {
-  const count = table.membersLength();
+function read(bytes: Uint8Array): GroupConf {
+  const table = new TableReader(bytes);
+  const { start, count } = table.vector(0, 4);
   if (!(count > 0 && count <= MEMBERS_MAX)) throw malformed(`a group of ${count} members`);
   const members = new Map<ReplicaId, Member>();
   let before = 0;
   for (let i = 0; i < count; i++) {
-    const member = table.members(i);
-    const id = Number(member?.id() ?? 0n);
-    const role = member?.role() ?? 0;
-    const address = member?.address() ?? '';
+    const member = new TableReader(bytes, start + 4 * i);
+    const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
     if (!(id > before)) throw malformed('members that are not in the order of their ids');
-    if (!ROLES.includes(role) || address.length > ADDRESS_BYTES_MAX) throw malformed(`member ${id} in role ${role}`);
-    const uid = (member?.uid() ?? 0n).toString(16).padStart(16, '0');
+    if (!ROLES.includes(role)) throw malformed(`member ${id} in role ${role}`);
+    const uid = member.hex(1);
     members.set(id, { uid: uid === NO_UID ? null : uid, role, address });
     before = id;
   }
-  const [nextId, voters] = [Number(table.nextId()), table.voters()];
+  const [nextId, voters] = [table.u64(1), table.u8(2)];
   if (nextId !== 0 && nextId <= before) throw malformed(`the next id is ${nextId}, and ${before} is taken`);
   if (voters < 1 || voters > VOTERS_MAX) throw malformed(`${voters} voters`);
   const votes = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
   if (!votes(ROLE.voter)) throw malformed('a group in which nobody votes');
-  const level = { number: table.level(), since: table.levelSince() ?? '' };
-  if (level.number < 1 || level.since.length > VERSION_LENGTH_MAX) throw malformed(`feature level ${level.number}`);
-  return { members, nextId, voters, level, parent: table.parent() };
+  const level = { number: table.u32(3, 1), since: table.string(4, VERSION_LENGTH_MAX) };
+  if (level.number < 1) throw malformed(`feature level ${level.number}`);
+  return { members, nextId, voters, level, parent: table.u32(5) };
 }
 
 /** Was this replica a member, and is none any more? */

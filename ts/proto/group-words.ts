@@ -1,5 +1,6 @@
 // What the hosts of two nodes tell each other of groups, besides Raft's messages and snapshots: JSON in a frame, since it is rare.
 import { UINT32_MAX } from '../base/limits.js';
+import { type Check, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { malformed } from './table.js';
 
@@ -107,19 +108,11 @@ export function decodeGroupWords(head: Uint8Array): readonly GroupWord[] {
   return words;
 }
 
-type Check = (value: unknown) => boolean;
-
 const isSmall: Check = (value) => isId(value) && (value as number) <= UINT32_MAX;
-const isCount: Check = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
 const isId: Check = (value) => isCount(value) && value !== 0;
-const isFlag: Check = (value) => typeof value === 'boolean';
-const isText =
-  (most: number): Check =>
-  (value) =>
-    typeof value === 'string' && value.length <= most;
 const isKey: Check = (value) => isText(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
-const areNodes: Check = (value) => Array.isArray(value) && value.length <= NODES_MAX && value.every(isSmall);
-const areSums: Check = (value) => Array.isArray(value) && value.length <= SUMS_MAX && value.every(isCount);
+const areNodes = isListOf(isSmall, NODES_MAX);
+const areSums = isListOf(isCount, SUMS_MAX);
 
 const FORMS: Readonly<Record<GroupWord['what'], Readonly<Record<string, Check>>>> = {
   absent: {},

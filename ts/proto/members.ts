@@ -4,6 +4,7 @@ import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { FRAME } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
+import { hasFields, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { malformed } from './table.js';
 
@@ -66,7 +67,27 @@ export interface MembersReply {
 /** host:port, with a port that can be dialled. */
 const ADDRESS = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
 const VERSION = /^[\w.+-]{1,64}$/;
+const UID = /^[0-9a-f]{16}$/;
 const JSON_BYTES_MAX = 1024 * 1024;
+
+const isNode = hasFields({
+  id: isCount,
+  uid: (uid) => uid === null || (typeof uid === 'string' && UID.test(uid)),
+  role: isText(),
+  address: isText(),
+  peerAddress: isText(),
+  connected: isFlag,
+  leader: isFlag,
+});
+const isReply = hasFields({
+  cluster: isText(),
+  founders: isText(),
+  index: isCount,
+  nextId: isCount,
+  voters: isCount,
+  level: hasFields({ number: isCount, since: isText() }),
+  nodes: isListOf(isNode),
+});
 
 /** @param token - of who joins at the port of the replicas, where no header can carry it */
 export function encodeMembersRequest(request: MembersRequest, token?: string): Uint8Array {
@@ -100,7 +121,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
         ...(asked.id === undefined ? {} : { id: whole('id', UINT32_MAX) }),
         again: asked.again === true,
         ...(asked.kind === 'engine' ? { kind: 'engine' } : {}),
-        uid: text(asked.uid, /^[0-9a-f]{16}$/),
+        uid: text(asked.uid, UID),
         address: text(asked.address, ADDRESS),
         version: text(asked.version, VERSION),
         levelMin: whole('levelMin', UINT32_MAX),
@@ -122,7 +143,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeMembersReply(body: Uint8Array): MembersReply {
   const reply = decodeJson(body, JSON_BYTES_MAX) as MembersReply;
-  if (Array.isArray(reply.nodes) && typeof reply.founders === 'string') return reply;
+  if (isReply(reply)) return reply;
   throw malformed('members that are none');
 }
 

@@ -121,7 +121,7 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     levelMax: table.u32(1),
     founders: table.string(2, TEXT_BYTES_MAX),
     replica: table.u32(3),
-    uid: uidOf(table, 4),
+    uid: table.hex(4),
     to: table.u32(5),
     clientAddress: table.string(6, TEXT_BYTES_MAX),
     peerAddress: table.string(7, TEXT_BYTES_MAX),
@@ -130,7 +130,7 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     frameBytesMax: table.u32(10),
     term: table.u64(11),
     damaged: table.u8(12) !== 0,
-    boot: uidOf(table, 13),
+    boot: table.hex(13),
     cluster: table.string(14, TEXT_BYTES_MAX),
     knownBoots: uidsOf(table.string(15, TEXT_BYTES_MAX)),
     continues: uidOrNone(table, 16),
@@ -151,16 +151,8 @@ function framed(builder: Builder, root: number, kind: number): Uint8Array {
 }
 
 function uidOrNone(table: TableReader, slot: number): Uid | null {
-  const uid = uidOf(table, slot);
+  const uid = table.hex(slot);
   return uid === NO_UID ? null : uid;
-}
-
-function uidOf(table: TableReader, slot: number): Uid {
-  return table
-    .u64Halves(slot)
-    .toReversed()
-    .map((half) => half.toString(16).padStart(8, '0'))
-    .join('');
 }
 
 function labelsOf(json: string): Labels {

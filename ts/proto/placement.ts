@@ -1,6 +1,7 @@
 // What is asked about shards, and where they live: JSON in a frame, since it is rare. docs/protocol.md describes each field.
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME } from './frame.js';
+import { hasFields, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { malformed } from './table.js';
 
@@ -52,6 +53,20 @@ const isKey = (key: unknown): key is string =>
   typeof key === 'string' && KEY.test(key) && Buffer.from(key, 'base64').length <= LIMITS.keyBytesMax;
 const NODES_MAX = 31;
 
+const areNodes = isListOf(isCount);
+const isShard = hasFields({
+  shard: isCount,
+  start: isText(),
+  end: isText(),
+  nodes: areNodes,
+  learners: areNodes,
+  leader: isCount,
+  bytes: isCount,
+  pinned: isFlag,
+  wanted: areNodes,
+});
+const isConfiguration = hasFields({ number: isCount, shards: isListOf(isShard) });
+
 /** The whole frame. */
 export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
   return encodeJson(request, FRAME.placement, DEFAULT_GROUP, 0);
@@ -90,7 +105,7 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeConfiguration(body: Uint8Array): Configuration {
   const found = decodeJson(body, JSON_BYTES_MAX) as Configuration;
-  if (Array.isArray(found.shards) && Number.isSafeInteger(found.number)) return found;
+  if (isConfiguration(found)) return found;
   throw malformed('a configuration that is none');
 }
 

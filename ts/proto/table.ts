@@ -30,13 +30,14 @@ export class TableReader {
   readonly #vtable: number;
   readonly #vtableBytes: number;
 
-  constructor(bytes: Uint8Array) {
+  /** @param from - of the offset that leads to the table, if it is not the root: an element of a vector */
+  constructor(bytes: Uint8Array, from = 0) {
     this.bytes = bytes;
     this.view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const end = bytes.length;
     if (end < 8) throw malformed('too short for a table');
-    const table = this.view.getUint32(0, true);
-    if (table < 4 || table > end - 4) throw malformed('root outside of the frame');
+    const table = from + this.view.getUint32(from, true);
+    if (table < from + 4 || table > end - 4) throw malformed('root outside of the frame');
     const vtable = table - this.view.getInt32(table, true);
     if (vtable < 0 || vtable > end - 4) throw malformed('vtable outside of the frame');
     this.#vtableBytes = this.view.getUint16(vtable, true);
@@ -59,9 +60,10 @@ export class TableReader {
     return this.#table + offset;
   }
 
-  u8(slot: number): number {
+  /** @param absent - the default that the schema gives the field */
+  u8(slot: number, absent = 0): number {
     const at = this.#field(slot, 1);
-    return at === 0 ? 0 : this.view.getUint8(at);
+    return at === 0 ? absent : this.view.getUint8(at);
   }
 
   bool(slot: number): boolean {
@@ -73,9 +75,9 @@ export class TableReader {
     return at === 0 ? 0 : this.view.getUint16(at, true);
   }
 
-  u32(slot: number): number {
+  u32(slot: number, absent = 0): number {
     const at = this.#field(slot, 4);
-    return at === 0 ? 0 : this.view.getUint32(at, true);
+    return at === 0 ? absent : this.view.getUint32(at, true);
   }
 
   u64(slot: number): number {
@@ -87,6 +89,12 @@ export class TableReader {
   u64Halves(slot: number): readonly [low: number, high: number] {
     const at = this.#field(slot, 8);
     return at === 0 ? [0, 0] : [this.view.getUint32(at, true), this.view.getUint32(at + 4, true)];
+  }
+
+  /** The same as 16 hex digits: for ids. */
+  hex(slot: number): string {
+    const at = this.#field(slot, 8);
+    return (at === 0 ? 0n : this.view.getBigUint64(at, true)).toString(16).padStart(16, '0');
   }
 
   /** A vector of elements of `size` bytes; wholly inside the bytes. */

@@ -91,7 +91,9 @@ function certificatesIn(pem: string | undefined): X509Certificate[] {
   if (pem === undefined) return [];
   const [, ...blocks] = pem.split('-----BEGIN CERTIFICATE');
   if (blocks.length === 0) throw new Error('no certificate');
-  return blocks.map((block) => new X509Certificate(`-----BEGIN CERTIFICATE${block}`));
+  const all = blocks.map((block) => new X509Certificate(`-----BEGIN CERTIFICATE${block}`));
+  if (all.some((each) => Number.isNaN(endOf(each) - Date.parse(each.validFrom)))) throw new Error('no dates');
+  return all;
 }
 
 /** For messages and the expiry alone: connections are judged by OpenSSL. */

@@ -4,6 +4,9 @@ use std::ffi::c_int;
 
 use super::format::{COMPRESSION_LZ4, COMPRESSION_NONE};
 
+/// No byte of a block stands for more.
+const LZ4_GROWTH_MAX: usize = 255;
+
 /// Appends `raw` to `out`, compressed where that saves anything. Returns how it stands there.
 pub(super) fn compress(raw: &[u8], out: &mut Vec<u8>) -> u32 {
     let start = out.len();
@@ -32,7 +35,7 @@ pub(super) fn decompress(
             out.extend_from_slice(stored);
             stored.len() == raw_length
         }
-        COMPRESSION_LZ4 => {
+        COMPRESSION_LZ4 if raw_length <= stored.len() * LZ4_GROWTH_MAX => {
             out.resize(raw_length, 0);
             lz4_decompress(stored, out) == Some(raw_length)
         }

@@ -12,7 +12,7 @@
 //! ```
 //! The body's checksum was verified before an item is decoded, so a malformed item is a newer writer's or a defect.
 
-use super::layout::{get_u32, get_u64, put_u32, put_u64};
+use super::layout::{COUNT_MAX, get_u32, get_u64, put_u32, put_u64};
 use super::types::{Base, HardState};
 
 const HARD_STATE: u8 = 1;
@@ -156,7 +156,8 @@ impl Item<'_> {
                     last_time: get_u64(bytes, 64),
                     next_revision: get_u64(bytes, 72),
                 };
-                Some((Item::Group { group, item }, bytes.len()))
+                let is_sound = item.compacted_index.max(item.last_index) <= COUNT_MAX;
+                is_sound.then_some((Item::Group { group, item }, bytes.len()))
             }
             OLDEST => Some((
                 Item::Oldest {
@@ -174,7 +175,8 @@ impl Item<'_> {
                     next_revision: get_u64(bytes, 32),
                 };
                 let keeps = get_u32(bytes, 40) != 0;
-                Some((Item::Base { group, base, keeps }, bytes.len()))
+                (base.index <= COUNT_MAX)
+                    .then_some((Item::Base { group, base, keeps }, bytes.len()))
             }
             _ => None,
         }

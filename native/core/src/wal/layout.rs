@@ -15,6 +15,9 @@ pub const FRAME_TRAILER_BYTES: usize = 8;
 /// What a frame costs beside its body.
 pub const FRAME_OVERHEAD_BYTES: usize = FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
 
+/// No sequence or index gets beyond it, so counting on from one never overflows.
+pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
+
 const SEGMENT_MAGIC: u32 = u32::from_le_bytes(*b"eSEG");
 const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"eFRM");
 pub(super) const END_MAGIC: u32 = u32::from_le_bytes(*b"eEND");
@@ -167,7 +170,9 @@ impl FrameHeader {
                 _ => return None,
             },
         };
-        let sound = header.items <= header.length && header.length.is_multiple_of(8);
+        let sound = header.items <= header.length
+            && header.length.is_multiple_of(8)
+            && header.sequence.max(header.synced) <= COUNT_MAX;
         let known = FORMAT_VERSION_OLDEST..=FORMAT_VERSION;
         (sound && known.contains(&u32::from(bytes[73]))).then_some(header)
     }

@@ -1,0 +1,20 @@
+// Whether JSON of another process has the form that its type promises. Fields that are not named may be anything.
+
+export type Check = (value: unknown) => boolean;
+
+export const isCount: Check = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+export const isFlag: Check = (value) => typeof value === 'boolean';
+
+export function isText(most = Number.POSITIVE_INFINITY): Check {
+  return (value) => typeof value === 'string' && value.length <= most;
+}
+
+export function isListOf(check: Check, most = Number.POSITIVE_INFINITY): Check {
+  return (value) => Array.isArray(value) && value.length <= most && value.every(check);
+}
+
+export function hasFields(form: Readonly<Record<string, Check>>): Check {
+  const checks = Object.entries(form);
+  return (value) =>
+    typeof value === 'object' && value !== null && checks.every(([name, check]) => check(Reflect.get(value, name)));
+}
