@@ -1,8 +1,9 @@
-// From a fresh clone to a running cluster or a full test run: `node scripts/bootstrap.mjs start|test|build|simulate|soak|bench|docs`.
+// From a fresh clone to a running cluster or a full test run: `node scripts/bootstrap.mjs start|test|build|simulate|fuzz|soak|bench|docs`.
 //
 // Depends on nothing but Node, because it runs before `npm ci` has. The steps: requirements of the machine, npm
 // packages, native build, TypeScript. Whatever is up to date is skipped.
 
+import { buildFuzzers } from './bootstrap/fuzzers.mjs';
 import { Progress } from './bootstrap/progress.mjs';
 import { unpackPrometheus } from './bootstrap/prometheus.mjs';
 import { describeGaps, findGaps, installPackages } from './bootstrap/requirements.mjs';
@@ -31,12 +32,13 @@ const BENCHES = [
   'services',
 ];
 
-const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|soak|bench|docs
+const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|fuzz|soak|bench|docs
 
   start     build what is needed, then run a local cluster of three replicas (further arguments go to 'eraft cluster')
   test      build what is needed, then run every test and check
   build     build what is needed
   simulate  build what is needed, then run simulated clusters: --seed N, or --from N --count M; --help tells more
+  fuzz      build what is needed, then fuzz the decoders: --executions N; --help tells more
   soak      simulated clusters for --minutes N (default 10), then the fault tests of real ones, with larger numbers
   bench     build what is needed, then run a bench: ${BENCHES.join(', ')} (further arguments go to it)
   docs      make a site of the documents, in build/site; needs no Rust
@@ -96,6 +98,12 @@ async function simulate(progress, rest) {
   return main(rest);
 }
 
+async function fuzz(progress, rest) {
+  await build(progress);
+  const { main } = await import('../build/test/fuzz/main.js');
+  return main(rest, () => buildFuzzers(progress));
+}
+
 async function bench(progress, [name, ...rest]) {
   if (!BENCHES.includes(name)) {
     process.stderr.write(USAGE);
@@ -132,6 +140,8 @@ async function runCommand(command, rest) {
       return bench(progress, rest);
     case 'simulate':
       return simulate(progress, rest);
+    case 'fuzz':
+      return fuzz(progress, rest);
     case 'test':
     case 'soak': {
       const minutes = minutesOf(command, rest);

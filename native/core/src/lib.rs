@@ -11,10 +11,12 @@
 //! ├── sys      the file system behind a trait, so that tests can break it
 //! └── panics   defects as errors
 //! ```
-//! Each module imports only from those below it.
+//! Each module imports only from those below it. The fuzzers (`fuzz`, and `fuzz.rs` in each room) are no part of the addon.
 
 pub mod command;
 pub mod engine;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
 pub mod generated;
 mod panics;
 pub mod record;

@@ -9,6 +9,8 @@
 
 mod batch;
 mod error;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod header;
 pub mod limits;
 mod number;

@@ -18,6 +18,8 @@ mod damaged;
 mod disk;
 mod durable;
 mod error;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod identify;
 mod identity;
 mod inspect;

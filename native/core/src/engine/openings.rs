@@ -74,7 +74,7 @@ impl Openings {
         opening >> RANDOM_BITS < oldest || self.own.contains(&opening)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         let lengths = [self.own.len(), self.notes.len(), self.doubt.len()];
         bytes.extend(VERSION.to_le_bytes());
@@ -90,7 +90,7 @@ impl Openings {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Option<Openings> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Openings> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
         let number = |at: usize| Some(u32::from_le_bytes(body.get(at..at + 4)?.try_into().ok()?));
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum)

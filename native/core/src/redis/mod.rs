@@ -11,6 +11,8 @@
 //! May import: `command`.
 
 mod commands;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod glob;
 mod lifetimes;
 mod lua;

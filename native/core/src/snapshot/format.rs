@@ -115,7 +115,7 @@ impl ChunkHead {
     }
 }
 
-fn chunk_checksum(part: &[u8]) -> u32 {
+pub(super) fn chunk_checksum(part: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEAD_BYTES..])
 }
 

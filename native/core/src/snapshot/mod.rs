@@ -12,6 +12,8 @@ mod compress;
 mod encoder;
 mod error;
 mod format;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod header;
 mod reader;
 mod receiver;

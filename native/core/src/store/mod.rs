@@ -59,6 +59,8 @@ mod expiry;
 mod export;
 mod flush;
 mod fronts;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod history;
 mod inspect;
 mod journal;

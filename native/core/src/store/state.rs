@@ -110,7 +110,7 @@ impl Tombstone {
         value
     }
 
-    fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
+    pub(super) fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
         let (replica, rest) = value
             .split_first_chunk::<8>()
             .filter(|(_, rest)| rest.len() == 1)

@@ -127,7 +127,7 @@ impl Note {
         fs.sync_dir(dir).map_err(WalError::io("sync", dir))
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEAD_BYTES];
         put_u32(&mut bytes, 4, MAGIC);
         put_u32(&mut bytes, 8, VERSION);
@@ -156,7 +156,7 @@ impl Note {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         if !is_sound(bytes) || get_u32(bytes, 8) != VERSION {
             return None;
         }

@@ -22,6 +22,8 @@ mod evidence;
 mod forget;
 mod frame;
 mod frames;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod group;
 mod inspect;
 mod items;

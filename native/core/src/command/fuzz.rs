@@ -1,0 +1,311 @@
+//! Fuzzers of what clients ask, and of the records that carry it.
+//!
+//! Reaches: batch.rs header.rs payload.rs requests.rs split.rs record.rs
+
+use flatbuffers::{FlatBufferBuilder, WIPOffset};
+
+use super::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
+use super::*;
+use crate::fuzz::{Decoder, Samples, Target, length_at, repair_first, texts};
+use crate::generated::command::eraft::command as fbs;
+use crate::record::{self, Header, KIND_BLANK, KIND_COMMANDS};
+
+pub(crate) const REQUESTS: Target = &[
+    Decoder::new("batch", sample_batches, batch),
+    Decoder::new(
+        "read",
+        || vec![sample_read()],
+        |bytes| {
+            let is_key = |key: &&[u8]| (1..=KEY_BYTES_MAX).contains(&key.len());
+            parse_read(bytes)
+                .map(|read| assert_eq!(read.keys().filter(is_key).count(), read.count()))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "scan",
+        || vec![sample_scan()],
+        |bytes| {
+            parse_scan(bytes)
+                .map(|plan| assert!((1..=SCAN_PAGE_ENTRIES_MAX).contains(&plan.limit)))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "changes",
+        || vec![sample_changes()],
+        |bytes| {
+            parse_changes(bytes)
+                .map(|plan| assert!(plan.unsent.is_empty() || plan.first <= plan.unsent))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "number",
+        || texts(&["0", "42", "-9223372036854775808"]),
+        |text| {
+            parse_number(text)
+                .map(|number| assert_eq!(number.to_string().as_bytes(), text))
+                .is_some()
+        },
+    ),
+];
+
+pub(crate) const RECORDS: Target = &[
+    Decoder::new(
+        "records",
+        || {
+            vec![
+                [
+                    sample_record(KIND_BLANK, 1, b""),
+                    sample_record(KIND_COMMANDS, 2, b"payload"),
+                ]
+                .concat(),
+            ]
+        },
+        records,
+    ),
+    Decoder::new(
+        "payload",
+        || vec![payload_of(&["one", "", "and a third"])],
+        |bytes| {
+            let all: Result<Vec<_>, _> = batches(bytes).collect();
+            all.map(|all| assert_eq!(payload_of(&all), bytes)).is_ok()
+        },
+    ),
+    Decoder::new(
+        "split",
+        || {
+            vec![
+                Split {
+                    group: 2,
+                    key: "key".into(),
+                    conf: "members".into(),
+                }
+                .encode(),
+            ]
+        },
+        |bytes| {
+            Split::decode(bytes)
+                .map(|split| assert_eq!(split.encode(), bytes))
+                .is_some()
+        },
+    ),
+];
+
+/// Evaluation believes all of this.
+fn batch(bytes: &mut [u8]) -> bool {
+    let Ok(batch) = parse_batch(bytes) else {
+        return false;
+    };
+    let (mut commands, mut count) = (batch.commands(), 0);
+    while let Some(command) = commands.next() {
+        let parts = usize::from(command.parts);
+        assert_eq!(
+            commands
+                .by_ref()
+                .take(parts)
+                .filter(|part| !part.key.is_empty())
+                .count(),
+            parts
+        );
+        assert!(!command.is_condition());
+        count += 1;
+    }
+    assert_eq!(batch.count, count);
+    true
+}
+
+fn records(bytes: &mut [u8]) -> bool {
+    repair_records(bytes).for_each(drop);
+    let trusted = record::parse_trusted(bytes);
+    for view in record::records(bytes).flatten() {
+        assert!(trusted.is_ok());
+        assert_eq!(record::build(view.payload(), &view.header()), view.bytes());
+    }
+    record::parse(bytes).is_ok()
+}
+
+/// Yields their checksums.
+pub(crate) fn repair_records(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
+    std::iter::from_fn(move || {
+        let length = record::padded(length_at(bytes, 4)?);
+        repair_first(bytes.split_off_mut(..length)?)
+    })
+}
+
+pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
+    let header = Header {
+        kind,
+        group: 1,
+        index,
+        term: 1,
+        time: 1_000 * index,
+        first_revision: 100 * index,
+        count: 100,
+    };
+    record::build(payload, &header)
+}
+
+pub(crate) fn payload_of(all: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut payload = Vec::new();
+    all.iter()
+        .for_each(|batch| push_batch(&mut payload, batch.as_ref()));
+    payload
+}
+
+/// Every kind of command. As the first record of a log, they register session 100 and use it.
+pub(crate) fn sample_batches() -> Samples {
+    use kind::*;
+    let (claim, rival) = ("0123456789abcdef", "fedcba9876543210");
+    let list = |items: &[&str]| -> String {
+        items
+            .iter()
+            .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
+            .collect()
+    };
+    let incr = &list(&[
+        &list(&["a", "n", "t"]),
+        &list(&["n"]),
+        &list(&["incr", "n"]),
+    ]); // behind its fences
+    vec![
+        batch_of(0, &[(REGISTER, 0, "", "", 0)]),
+        batch_of(0, &[(USERS, 0, "", "{}", 0)]),
+        batch_of(
+            0,
+            &[
+                (KEEP, 0, "a", "", 0),
+                (PUT, 0, "a", "value", 0),
+                (PUT, 0, "b", "brief", 500),
+            ],
+        ),
+        batch_of(
+            100,
+            &[(APPEND, 0, "a", "more", 0), (INCREMENT, 0, "n", "", -3)],
+        ),
+        batch_of(
+            0,
+            &[
+                (TOUCH, 0, "a", "", 9_000),
+                (EXPIRE, 0, "b", "", 0),
+                (JOURNAL, 0, "j", "entry", 0),
+            ],
+        ),
+        batch_of(
+            0,
+            &[(DELETE, 0, "c", "", 0), (DELETE_RANGE, 0, "c", "k", 2)],
+        ),
+        batch_of(
+            0,
+            &[
+                (TRANSACT, 3, "", "", 0),
+                (EXISTS, 0, "a", "", 0),
+                (ABSENT, 0, "z", "", 0),
+                (PUT, 0, "t", "1", 0),
+            ],
+        ),
+        batch_of(
+            0,
+            &[
+                (TRANSACT, 2, "", "", 0),
+                (REVISION_IS, 0, "a", "", 7),
+                (VALUE_IS, 0, "t", "1", 0),
+            ],
+        ),
+        batch_of(
+            0,
+            &[(RENEW, 0, "l", claim, 5_000), (UNLOCK, 0, "l", claim, 0)],
+        ),
+        batch_of(
+            0,
+            &[(LOCK, 0, "l", claim, 5_000), (LOCK, 0, "l", rival, 5_000)],
+        ),
+        batch_of(
+            0,
+            &[
+                (REDIS, 2, "n", incr, 1),
+                (USES, 0, "a", "", 0),
+                (UNCHANGED, 0, "t", claim, 0),
+            ],
+        ),
+    ]
+}
+
+/// Of each command: kind, parts, key, value, number.
+fn batch_of(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
+    let (mut headers, mut data) = (Vec::new(), String::new());
+    for &(kind, parts, key, value, number) in commands {
+        headers.push(fbs::CommandHeader::new(
+            kind,
+            if kind == kind::REDIS { flag::FENCED } else { 0 },
+            parts,
+            key.len() as u32,
+            value.len() as u32,
+            0,
+            number,
+        ));
+        data.extend([key, value]);
+    }
+    table(|builder| {
+        let fields = fbs::CommandBatchArgs {
+            session,
+            system: commands[0].0 == kind::USERS,
+            sequence: session.min(1),
+            secret: (session != 0 || commands[0].0 == kind::REGISTER).into(),
+            commands: Some(builder.create_vector(&headers)),
+            data: Some(builder.create_vector(data.as_bytes())),
+            ..Default::default()
+        };
+        fbs::CommandBatch::create(builder, &fields)
+    })
+}
+
+pub(crate) fn sample_read() -> Vec<u8> {
+    table(|builder| {
+        let fields = fbs::ReadBatchArgs {
+            key_lengths: Some(builder.create_vector(&[1u32, 1, 4])),
+            data: Some(builder.create_vector(b"abnone")),
+            ..Default::default()
+        };
+        fbs::ReadBatch::create(builder, &fields)
+    })
+}
+
+pub(crate) fn sample_scan() -> Vec<u8> {
+    table(|builder| {
+        let [first, end] = [b"a", b"z"].map(|key| Some(builder.create_vector(key)));
+        let fields = fbs::ScanRequestArgs {
+            first,
+            end,
+            limit: 3,
+            page_bytes: 100,
+            ..Default::default()
+        };
+        fbs::ScanRequest::create(builder, &fields)
+    })
+}
+
+pub(crate) fn sample_changes() -> Vec<u8> {
+    table(|builder| {
+        let [first, unsent, end] = [b"a", b"m", b"z"].map(|key| Some(builder.create_vector(key)));
+        let fields = fbs::ChangeRequestArgs {
+            first,
+            end,
+            unsent,
+            kinds: 0xff,
+            page_bytes: 1_000,
+            ..Default::default()
+        };
+        fbs::ChangeRequest::create(builder, &fields)
+    })
+}
+
+/// Fields that have their default are written too, so that edits find them.
+fn table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
+    let mut builder = FlatBufferBuilder::new();
+    builder.force_defaults(true);
+    let root = build(&mut builder);
+    builder.finish_minimal(root);
+    builder.finished_data().to_vec()
+}

@@ -1,0 +1,111 @@
+// A decoder without a fuzzer fails here. It is known by its name, or by what its file does with bytes.
+import assert from 'node:assert/strict';
+import { basename } from 'node:path';
+import { test } from 'node:test';
+import { importsOf, listFiles, readText, resolveImport } from '../checks/sources.js';
+import { FINDINGS } from './decoder.js';
+import { RUST_TARGETS, TARGETS } from './targets/index.js';
+
+/** Files and folders that read bytes or JSON and have no fuzzer, by the reason. */
+const EXEMPT = Object.values({
+  'the same process has made it': [
+    'ts/cluster/digest.ts',
+    'ts/host/answers.ts',
+    'ts/host/storage-snapshots.ts',
+    'ts/kv/read-round.ts',
+    'ts/kv/read-serving.ts',
+    'ts/kv/results.ts',
+    'ts/kv/writes.ts',
+    'ts/transport/memory-network.ts',
+    'ts/simulation/',
+    'ts/storage/files.ts',
+    'native/core/src/engine/attachment/machine.rs',
+    'native/core/src/engine/options.rs',
+    'native/core/src/engine/queues.rs',
+    'native/core/src/store/recent.rs',
+    'native/core/src/store/representation.rs',
+  ],
+  'eraft has stored or computed it, and it comes back under a checksum': [
+    'ts/cluster/choices.ts',
+    'ts/cluster/history.ts',
+    'ts/engine/rows.ts',
+    'ts/host/openings.ts',
+    'ts/kv/status-board.ts',
+    'ts/redis/broker.ts',
+    'ts/redis/store.ts',
+    'native/core/src/store/database.rs',
+    'native/core/src/store/unowned.rs',
+  ],
+  'JSON or TOML for a command, which ends with a message': ['ts/cli/'],
+}).flat();
+
+const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));
+const namesIn = (text: string, form: RegExp): string[] => [...text.matchAll(form)].map(([, name = '']) => name);
+const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
+const sources = (folder: string, ending: string): string[] =>
+  listFiles(folder, [ending]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
+const RUST_FUZZERS = listFiles('native/core/src', ['fuzz.rs']);
+
+test('each decoder of TypeScript is in a target of test/fuzz/targets', () => {
+  const targets = listFiles('test/fuzz/targets', ['.ts']).map((path) => {
+    const text = readText(path);
+    return { text, files: importsOf(text).map(({ specifier }) => resolveImport(path, specifier)) };
+  });
+  const missing = sources('ts', '.ts').flatMap((file) => {
+    const text = readText(file);
+    const own = targets.filter(({ files }) => files.includes(file));
+    const names = namesIn(
+      text,
+      /^export (?:async )?(?:function\*?|class|const) ((?:decode|parse)\w*|\w+(?:Reader|Decoder?|Parser))\b/gm,
+    );
+    const reads = /JSON\.parse\(|new TableReader|\.(read|get)(Big)?(U?Int|Uint|Float|Double)(\d|[LB]E)/.test(text);
+    if (reads && own.length === 0 && !isExempt(file)) return [file];
+    return names.filter((name) => !own.some((target) => mentions(target.text, name))).map((name) => `${file}: ${name}`);
+  });
+  assert.deepEqual(missing, []);
+});
+
+test('each decoder of Rust is called in the fuzz.rs of its room, or named there under "Reaches"', () => {
+  const missing = sources('native/core/src', '.rs').flatMap((file) => {
+    const room = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
+    const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${room}/`))
+      .map(readText)
+      .join();
+    const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
+    const names = code.split(/^\}/m).flatMap((item) => {
+      const owner = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
+      return namesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
+        name.includes('_') ? name : `${owner}::${name}`,
+      );
+    });
+    if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
+    return names.filter((name) => !mentions(fuzzer, name)).map((name) => `${file}: ${name}`);
+  });
+  assert.deepEqual(missing, []);
+});
+
+test('each target of Rust runs in cargo test and under libFuzzer', () => {
+  const lower = (path: string, form: RegExp): string[] =>
+    namesIn(readText(path), form)
+      .map((name) => name.toLowerCase())
+      .sort();
+  assert.deepEqual(lower('native/core/src/fuzz/mod.rs', /pub const (\w+): Target/g), RUST_TARGETS);
+  assert.deepEqual(lower('native/core/src/fuzz/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
+  assert.deepEqual(lower('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);
+});
+
+test('each line of the corpus belongs to one decoder', () => {
+  const names = [
+    ...Object.values(TARGETS).flatMap(Object.keys),
+    ...namesIn(RUST_FUZZERS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
+  ];
+  assert.equal(new Set(names).size, names.length);
+  for (const [name] of FINDINGS) assert.ok(names.includes(name), name);
+});
+
+test('docs/fuzzing.md names each target', () => {
+  assert.deepEqual(
+    namesIn(readText('docs/fuzzing.md'), /^\| `([\w-]+)` \|/gm).sort(),
+    [...Object.keys(TARGETS), ...RUST_TARGETS].sort(),
+  );
+});

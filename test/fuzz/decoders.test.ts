@@ -1,0 +1,52 @@
+// Each decoder of TypeScript for a moment; and the fuzzer itself, against decoders with a defect.
+import assert from 'node:assert/strict';
+import { randomInt, X509Certificate } from 'node:crypto';
+import { test } from 'node:test';
+import { issue, makeAuthority } from '../../ts/cli/authority.js';
+import { materialOf } from '../../ts/tls/material.js';
+import { type Decoder, stream, withCode } from './decoder.js';
+import { fuzz } from './fuzzer.js';
+import { TARGETS } from './targets/index.js';
+
+const plan = { seed: Number(process.env.ERAFT_SEED ?? randomInt(2 ** 30)), executions: 2_000, examineEvery: 1 };
+
+for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
+  test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {
+    const { accepted } = await fuzz(name, decoder, plan);
+    assert.ok(accepted > plan.executions / 200, 'hardly any edit is accepted: is a checksum not repaired?');
+  });
+}
+
+test(`a changed certificate is used, or refused in words, ERAFT_SEED=${plan.seed}`, async () => {
+  const authority = await makeAuthority();
+  const { cert, key } = await issue(authority, { name: 'eraft-node-1', hosts: ['localhost'], days: 1 });
+  const texts = { ca: authority.cert, cert, key };
+  for (const part of ['ca', 'cert'] as const) {
+    const pemOf = (der: Buffer): string =>
+      `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
+    const decode = (der: Buffer): number => materialOf({}, { ...texts, [part]: pemOf(der) }, 1).expiresAt;
+    const { raw } = new X509Certificate(texts[part]);
+    const endless = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
+    assert.throws(() => decode(endless), /not a whole certificate/);
+    await fuzz(part, { samples: [raw], decode, isRefusal: withCode('ERAFT_TLS') }, { ...plan, executions: 300 });
+  }
+});
+
+const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
+  [/RangeError/, { decode: (input) => input.length > 0 && input.readUInt8(input[0]) }],
+  [/have become/, { decode: (input) => Buffer.alloc(100 * (input[0] ?? 0)) }],
+  [
+    /beside its input/,
+    { decode: ({ buffer, byteOffset, length }) => new Uint8Array(buffer)[byteOffset + length] ?? 0 },
+  ],
+  [/the number/, { decode: (input) => 2 ** (input[0] ?? 0) }],
+  [/strictly deep-equal/, { decode: (input) => input, encode: String }],
+  [/strictly deep-equal/, stream((chunks) => chunks.join(''))],
+];
+
+test('each kind of defect is found', async () => {
+  for (const [message, defect] of DEFECTS) {
+    const samples = ['\0\xc3\xa9'];
+    await assert.rejects(fuzz('defect', { samples, ...defect }, { ...plan, seed: 1 }), message);
+  }
+});

@@ -1,0 +1,52 @@
+// A long run of a Rust target. native/core/src/fuzz/guided.rs is the other side.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import type { Outcome, Run } from './outcome.js';
+
+const INPUT_BYTES_MAX = 1024;
+
+/** @param folder - has the program. What reaches new code is kept there for the next run, and so is what fails. */
+export async function runLibFuzzer({ target, seed, executions }: Run, folder: string): Promise<Outcome> {
+  const program = join(folder, target);
+  const corpus = `${program}-corpus`;
+  mkdirSync(corpus, { recursive: true });
+  // Its timeout goes by the clock on the wall. The program has one of its own.
+  const flags = {
+    seed,
+    runs: executions,
+    max_len: INPUT_BYTES_MAX,
+    mutate_depth: 2,
+    timeout: 0,
+    report_slow_units: 2 ** 30,
+    reload: 0,
+    verbosity: 0,
+    print_final_stats: 1,
+    artifact_prefix: `${program}-`,
+  };
+  const child = spawn(program, [corpus, ...Object.entries(flags).map(([name, value]) => `-${name}=${value}`)], {
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
+  const stop = (): void => void child.kill();
+  process.once('exit', stop);
+  const [output, [code]] = await Promise.all([text(child.stderr), once(child, 'exit')]);
+  process.off('exit', stop);
+  const number = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(output)?.[1] ?? 0);
+  return {
+    executions: number('executed_units'),
+    accepted: number('accepted'),
+    seconds: number('seconds'),
+    findings: code === 0 ? [] : [findingIn(output, program)],
+  };
+}
+
+function findingIn(output: string, program: string): string {
+  const file = /Test unit written to (.+)/.exec(output)?.[1];
+  if (file === undefined) return output;
+  const names = /^decoders: (.+)/m.exec(output)?.[1]?.split(' ') ?? [];
+  const input = readFileSync(file);
+  const why = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];
+  return `${why}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nthis input alone: ${program} ${file}`;
+}

@@ -1,0 +1,48 @@
+// `npm run test:fuzz`: long runs, one target after the other.
+import { randomInt } from 'node:crypto';
+import { parseArgs } from 'node:util';
+import { runLibFuzzer } from './libfuzzer.js';
+import { RUST_TARGETS, TARGETS } from './targets/index.js';
+import { runInThread } from './thread.js';
+
+const ALL = [...Object.keys(TARGETS), ...RUST_TARGETS];
+const USAGE = `usage: npm run test:fuzz -- [--executions N] [--seed N] [TARGET…]
+
+  --executions  of each target (default 1e6)
+  --seed        from 1 (default: a random one)
+  TARGET        ${ALL.join(', ')} (default: all)
+`;
+
+/** @param buildRust - returns the folder with the programs. @returns the exit code */
+export async function main(args: string[], buildRust: () => Promise<string>): Promise<number> {
+  const { values, positionals } = parseArgs({
+    args,
+    strict: false,
+    options: { executions: { type: 'string' }, seed: { type: 'string' } },
+  });
+  const { executions: count = 1e6, seed: given = randomInt(1, 2 ** 30), ...unknown } = values;
+  const [executions, seed] = [Number(count), Number(given)];
+  const targets = positionals.length > 0 ? positionals : ALL;
+  const areNumbers = [executions, seed].every((each) => Number.isInteger(each) && each > 0 && each < 2 ** 31);
+  if (!areNumbers || Object.keys(unknown).length > 0 || !targets.every((target) => ALL.includes(target))) {
+    process.stderr.write(USAGE);
+    return 2;
+  }
+  const folder = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildRust() : '';
+  let code = 0;
+  for (const target of targets) {
+    const run = { target, seed, executions };
+    const done = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, folder));
+    const share = Math.round((100 * done.accepted) / done.executions);
+    const figures = done.findings.length > 0 ? '' : `${Math.round(done.seconds)} s, ${share} % accepted, `;
+    process.stdout.write(
+      `${target}: ${done.executions} executions, ${figures}${done.findings.length} findings, seed ${seed}\n`,
+    );
+    if (done.findings.length === 0) continue;
+    process.stdout.write(
+      `${done.findings.join('\n')}\nreplay: npm run test:fuzz -- --seed ${seed} --executions ${executions} ${target}\n`,
+    );
+    code = 1;
+  }
+  return code;
+}

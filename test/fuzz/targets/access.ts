@@ -1,0 +1,71 @@
+// Users, their rights, and what names them.
+import assert from 'node:assert/strict';
+import type { PeerCertificate } from 'node:tls';
+import { checkedToken } from '../../../ts/base/token.js';
+import { changed, decodeUserTable, type UserTable } from '../../../ts/kv/user-table.js';
+import { tokenOfMembersRequest } from '../../../ts/proto/members.js';
+import { bytesOfPrefix, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
+import { rightsOf } from '../../../ts/server/http-users.js';
+import { nodeIn, nodeName } from '../../../ts/tls/identity.js';
+import { bufferOf, decoder, type Target, withCode } from '../decoder.js';
+import { ID, inTable, jsonOf, textOf, UID } from './forms.js';
+
+const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
+const TABLE: UserTable = {
+  users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: ID + ID, createdAt: 1, expiresAt: 9 }] }],
+  changes: [],
+};
+const ABOUT = { name: 'ann', change: UID };
+
+export const ACCESS: Target = {
+  'users-request': decoder<UsersRequest>({
+    ...inTable(
+      decodeUsersRequest,
+      { ...ABOUT, what: 'update', rights: RIGHTS },
+      { ...ABOUT, what: 'add', name: 'bob', rights: {} },
+      { ...ABOUT, what: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
+      { ...ABOUT, what: 'revoke', id: ID.slice(0, 12) },
+    ),
+    encode: jsonOf,
+    // A table that cannot be read back would lock everybody out.
+    check(request) {
+      try {
+        const table = 'change' in request ? changed(TABLE, request, 2) : TABLE;
+        assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
+      } catch (error) {
+        if (!withCode('ERAFT_BAD_REQUEST')(error)) throw error;
+      }
+    },
+  }),
+  'user-table': decoder({
+    samples: [jsonOf(TABLE)],
+    decode: decodeUserTable,
+    isRefusal: () => false,
+    // No time is ever behind NaN.
+    check: ({ users }) =>
+      assert.ok(users.every(({ tokens }) => tokens.every(({ expiresAt }) => !Number.isNaN(expiresAt)))),
+    anyNumbers: true,
+  }),
+  rights: decoder({
+    samples: [jsonOf(RIGHTS)],
+    decode: rightsOf,
+    encode: jsonOf,
+    // No bytes are the prefix of all keys.
+    check({ read = [], write = [] }) {
+      for (const prefix of [...read, ...write])
+        assert.equal(bytesOfPrefix(prefix).length === 0, ['""', '{"base64":""}'].includes(jsonOf(prefix)));
+    },
+  }),
+  'join-token': { ...inTable(tokenOfMembersRequest), samples: ['{"token":"secret"}'] },
+  token: decoder({
+    samples: ['eraft_a-1'],
+    decode: (text) => checkedToken(textOf(text), 'token'),
+    check: (token) => assert.doesNotMatch(token, /\s/),
+    isRefusal: withCode('ERAFT_CONFIG'),
+  }),
+  'node-name': decoder({
+    samples: [nodeName(12)],
+    decode: (name) => nodeIn({ subject: { CN: textOf(name) } } as PeerCertificate) || undefined,
+    check: (node, name) => assert.equal(nodeName(node), textOf(name)),
+  }),
+};

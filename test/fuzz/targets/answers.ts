@@ -1,0 +1,191 @@
+// What a node sends to a client, or to a node that joins.
+import assert from 'node:assert/strict';
+import { Builder } from 'flatbuffers';
+import { EraftError } from '../../../ts/base/errors.js';
+import { checkResponse, refusalBytes } from '../../../ts/client/handshake.js';
+import { MessageReader, WebSocketViolation } from '../../../ts/client/message-reader.js';
+import { configurationOf } from '../../../ts/client/placement.js';
+import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
+import { ChangeReader, decodeHistoryEnd } from '../../../ts/proto/change-frames.js';
+import {
+  decodeError,
+  decodeLeader,
+  decodeStatusReply,
+  decodeWelcome,
+  encodeError,
+  encodeLeader,
+  encodeStatusReply,
+  encodeWelcome,
+} from '../../../ts/proto/control-frames.js';
+import type { EntryReader } from '../../../ts/proto/entries.js';
+import { frameBody } from '../../../ts/proto/frame.js';
+import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
+import { decodeMembersReply } from '../../../ts/proto/members.js';
+import { decodeConfiguration } from '../../../ts/proto/placement.js';
+import { decodeReadResult } from '../../../ts/proto/read-batch.js';
+import { ResultReader } from '../../../ts/proto/result-batch.js';
+import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
+import { decodeShardMap, encodeShardMap, placeOf, type ShardMap } from '../../../ts/proto/shard-map.js';
+import { parseClusterStatus } from '../../../ts/proto/status.js';
+import { readResult, resultBatch, scanPage } from '../../proto/answers.js';
+import { bufferOf, decoder, stream, type Target } from '../decoder.js';
+import { A, clientFrame, ID, inTable, jsonOf, M, textOf, UID, Z } from './forms.js';
+
+const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
+const isViolation = (error: unknown): boolean => error instanceof WebSocketViolation;
+
+function all<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
+  const found = [];
+  while (reader.next()) found.push(fields(reader));
+  return found;
+}
+
+const entries = (reader: EntryReader) => all(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
+
+function changePage(): Uint8Array {
+  const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
+  const b = new Builder(128);
+  const changes = ChangePage.createChangesVector(b, Buffer.concat([change, change]));
+  b.finish(ChangePage.createChangePage(b, 52n, 99n, ChangePage.createUnsentVector(b, M), changes));
+  return b.asUint8Array();
+}
+
+function messages(chunks: readonly Buffer[]): unknown[] {
+  const found: unknown[] = [];
+  const reader = new MessageReader(256, {
+    message: (payload, isBinary) => found.push([isBinary, Buffer.from(payload)]),
+    control: (opcode, payload) => found.push([opcode, Buffer.from(payload)]),
+    goodbye: (code) => found.push(code),
+  });
+  const room = reader.room().length;
+  for (const chunk of chunks) reader.push(chunk);
+  assert.ok(reader.room().length <= room, 'it makes room for a message beyond its limit');
+  return found;
+}
+
+export const ANSWERS: Target = {
+  handshake: {
+    // Key and answer are the example of RFC 6455.
+    samples: [
+      'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: x, Upgrade\r\nContent-Length: 0\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
+    ],
+    decode: (head) => [refusalBytes(textOf(head)), checkResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ==')],
+    isRefusal: isViolation,
+  },
+  'web-socket': {
+    samples: ['\x02\x01a\x89\x01p\x80\x7e\0\x02bc\x88\x04\x03\xe8ok', '\x82\x7f\0\0\0\0\0\0\0\x03abc\x81\0'].map(
+      bufferOf,
+    ),
+    ...stream(messages),
+    isRefusal: isViolation,
+  },
+  welcome: clientFrame(decodeWelcome, encodeWelcome, {
+    ...{ version: 1, features: 1n, cluster: ID, replica: 2, server: 'eraft' },
+    ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
+  }),
+  leader: clientFrame(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
+    id: 1,
+    address: 'a:1',
+    endpoints: 'a:1,b:2',
+    removed: true,
+  }),
+  error: decoder({
+    samples: [
+      frameBody(
+        encodeError(
+          new EraftError('ERAFT_TIMEOUT', 'why', {
+            outcome: 'unknown',
+            leader: { id: 1, address: 'a:1' },
+            bytes: 2,
+            bytesMax: 1,
+          }),
+          1,
+          1,
+        ),
+      ),
+    ],
+    decode: decodeError,
+    encode: (error) => frameBody(encodeError(error, 1, 1)),
+    check: ({ outcome, retryable }) => assert.ok(outcome !== 'unknown' || !retryable),
+  }),
+  results: {
+    samples: [
+      resultBatch({
+        firstRevision: 4,
+        count: 2,
+        results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: A, revision: 1 }, { number: -5 }],
+      }),
+    ],
+    decode: (body) => all(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
+  },
+  'read-result': {
+    samples: [readResult(8, [ENTRY, { present: false }, { present: true, leftOut: true, valueLength: 9 }])],
+    decode: (body) => entries(decodeReadResult(body).entries),
+  },
+  'scan-page': {
+    samples: [scanPage({ revision: 8, more: true, snapshot: 9, entries: [A, M].map((key) => ({ ...ENTRY, key })) })],
+    decode: (body) => entries(decodeScanPage(body).entries),
+  },
+  'change-page': {
+    samples: [changePage()],
+    decode: (body) =>
+      all(new ChangeReader(body), (c) => {
+        assert.ok(c.keyAt <= c.valueAt && c.valueAt <= c.endAt && c.endAt <= body.length);
+        return [c.kind, c.cause, c.revision, c.position];
+      }),
+  },
+  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (told) => decodeHistoryEnd(1, told) },
+  'shard-map': {
+    ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
+      number: 3,
+      shards: ['', 'm', 'mn'].map((key, i) => ({ start: Buffer.from(key), group: i + 1 })),
+    }),
+    check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => placeOf(map, start) === i)),
+  },
+  'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { replica: 1, data: M }),
+  'compact-reply': { ...inTable(decodeCompactReply, [{ replica: 1, state: 'made', index: 2 }]), anyNumbers: true },
+  'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
+  status: {
+    samples: [
+      jsonOf({ clusterId: ID, leader: 1, replicas: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
+    ],
+    decode: (json) => parseClusterStatus(json.toString()),
+    anyNumbers: true,
+  },
+  'members-reply': decoder({
+    ...inTable(decodeMembersReply, {
+      cluster: 'c',
+      founders: ID,
+      index: 1,
+      nextId: 2,
+      voters: 3,
+      level: { number: 1, since: '0.1.0' },
+      nodes: [{ id: 1, uid: UID, role: 'voter', address: 'a:1', peerAddress: 'a:2', connected: true, leader: true }],
+    }),
+    check: ({ level, nodes }) => [
+      level.since.length,
+      nodes.map(({ id, uid }) => [BigInt(id), BigInt(`0x${uid ?? 0}`)]),
+    ],
+    anyNumbers: true,
+  }),
+  configuration: decoder({
+    ...inTable(decodeConfiguration, {
+      number: 1,
+      shards: [
+        {
+          shard: 2,
+          start: '',
+          end: 'bQ==',
+          nodes: [2, 1],
+          learners: [],
+          leader: 1,
+          bytes: 9,
+          pinned: true,
+          wanted: [1],
+        },
+      ],
+    }),
+    check: configurationOf,
+    anyNumbers: true,
+  }),
+};

@@ -1,0 +1,127 @@
+// What a client sends to a node.
+import assert from 'node:assert/strict';
+import { needsOfFrame } from '../../../ts/kv/frame-needs.js';
+import {
+  decodeBackupRequest,
+  decodeCompactRequest,
+  encodeBackupRequest,
+  encodeCompactRequest,
+} from '../../../ts/proto/backup-frames.js';
+import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
+import {
+  COMMAND,
+  decodeBatchHead,
+  decodeCommands,
+  decodeSecret,
+  loneCommandFrame,
+  registerFrame,
+} from '../../../ts/proto/command-batch.js';
+import { decodeCloseView, decodeHello, encodeCloseView, encodeHello } from '../../../ts/proto/control-frames.js';
+import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
+import { decodeJson } from '../../../ts/proto/json-frames.js';
+import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
+import { decodePlacementRequest } from '../../../ts/proto/placement.js';
+import { decodeReadHead, decodeReadKeys, ReadScratch } from '../../../ts/proto/read-batch.js';
+import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
+import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
+import { readI64, readU64, TableReader } from '../../../ts/proto/table.js';
+import { decoder, type Target } from '../decoder.js';
+import { A, clientFrame, ID, inTable, jsonOf, M, UID, Z } from './forms.js';
+
+const RANGE = { first: A, end: Z, keysOnly: true, pageBytes: 100 };
+const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
+const WATCH = { ...RANGE, cluster: ID, group: 1, position: 5, unsent: M, kinds: 6, waits: true };
+const WRITES = [
+  registerFrame(Buffer.alloc(8, 7)),
+  loneCommandFrame(1, COMMAND.delete, 'key'),
+  encodeSystemWrite([{ put: 'a', value: 'b' }, { increment: 'n' }], 'c'),
+];
+const LIST = encodeMembersRequest({ what: 'list' });
+
+function readFrame(keys: readonly Uint8Array[]): Buffer {
+  const scratch = new ReadScratch();
+  for (const key of keys) scratch.add(key);
+  return scratch.frame(1, 1, 5).fill(FRAME.read, 0, 1);
+}
+
+export const CLIENT_FRAMES: Target = {
+  'frame-needs': decoder({
+    samples: [
+      ...WRITES,
+      LIST,
+      readFrame([A, M]),
+      encodeScanRequest(SCAN),
+      encodeChangeRequest(WATCH),
+      encodeSystemScan('a', 'b', 1),
+    ],
+    decode: needsOfFrame,
+    check(needs, frame) {
+      if (isSystemRequest(readFrameHeader(frame).kind, frameBody(frame)))
+        assert.ok(needs.some(({ right }) => right === 'admin'));
+    },
+  }),
+  table: decoder({
+    samples: WRITES.map(frameBody),
+    decode(body) {
+      const table = new TableReader(body);
+      const { start, count } = table.vector(4, 8);
+      return [
+        table.u64Halves(3),
+        table.string(5, 64),
+        count > 0 && [readU64(table.view, start), readI64(table.view, start)],
+      ];
+    },
+  }),
+  hello: clientFrame(decodeHello, encodeHello, {
+    versionMin: 1,
+    versionMax: 2,
+    features: 1n,
+    cluster: ID,
+    client: 'name',
+  }),
+  commands: decoder({
+    samples: WRITES.map(frameBody),
+    decode: (body) => ({ head: decodeBatchHead(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
+    check: ({ head, commands }) => assert.equal(commands.length, head.headers),
+  }),
+  'read-head': { samples: [frameBody(readFrame([A]))], decode: decodeReadHead },
+  'read-keys': clientFrame(decodeReadKeys, readFrame, [A, M, Buffer.from(ID)]),
+  'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
+  'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
+  'close-view': clientFrame(decodeCloseView, (view) => encodeCloseView(view, 1, 1), 7),
+  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, replica: 2, part: 3 }),
+  'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
+  'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), anyNumbers: true },
+  'members-request': {
+    ...inTable(
+      decodeMembersRequest,
+      {
+        what: 'join',
+        uid: UID,
+        address: '[::1]:2470',
+        again: true,
+        kind: 'engine',
+        version: '0.1.0',
+        levelMin: 1,
+        levelMax: 2,
+      },
+      { what: 'replace', id: 1, by: 2 },
+      { what: 'remove', id: 1 },
+      { what: 'lead', id: 1 },
+      { what: 'voters', count: 3 },
+    ),
+    encode: jsonOf,
+  },
+  'placement-request': {
+    ...inTable(
+      decodePlacementRequest,
+      { what: 'shards', at: 1 },
+      { what: 'split', key: 'a2V5' },
+      { what: 'move', shard: 2, nodes: [1, 2] },
+      { what: 'lead', shard: 2, node: 1 },
+      { what: 'release', shard: 2 },
+      { what: 'replicas', count: 3 },
+    ),
+    encode: jsonOf,
+  },
+};

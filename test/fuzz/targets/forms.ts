@@ -1,0 +1,42 @@
+// What many targets are made of.
+import { Builder } from 'flatbuffers';
+import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
+import { Members } from '../../../ts/proto/generated/client/members.js';
+import { type Decoder, decoder } from '../decoder.js';
+
+export const ID = '0123456789abcdef'.repeat(2);
+export const UID = ID.slice(16);
+export const [A, M, Z] = [Buffer.from('a'), Buffer.from('m'), Buffer.from('z')];
+export const NONE = Buffer.alloc(0);
+
+export const textOf = (input: Buffer): string => input.toString('latin1');
+export const jsonOf = (value: unknown): string => textOf(Buffer.from(JSON.stringify(value)));
+
+/** For decoders whose encoder puts a header of so many bytes in front. Samples are made by that encoder. */
+export function behind(headerBytes: number) {
+  return <T>(decode: (body: Uint8Array) => T, frameOf: (value: T) => Uint8Array, ...values: NoInfer<T>[]): Decoder => {
+    const encode = (value: T): Uint8Array => frameOf(value).subarray(headerBytes);
+    return decoder({ samples: values.map(encode), decode, encode });
+  };
+}
+
+export const clientFrame = behind(FRAME_HEADER_BYTES);
+
+/** A table up to the first byte of its only string. */
+const TABLE = (() => {
+  const b = new Builder(32);
+  b.finish(Members.createMembers(b, b.createString('')));
+  return b.asUint8Array().subarray(0, -4);
+})();
+
+/** The input is the JSON of a body: the table around it is always sound. */
+export function inTable<T>(decode: (body: Uint8Array) => T, ...values: NoInfer<T>[]): Decoder<T> {
+  return {
+    samples: values.map(jsonOf),
+    decode(json) {
+      const body = Buffer.concat([TABLE, json]);
+      body.writeUInt32LE(json.length, TABLE.length - 4);
+      return decode(body);
+    },
+  };
+}

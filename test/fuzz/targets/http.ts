@@ -1,0 +1,97 @@
+// The text of HTTP requests. The protocol itself is read by node:http or uWebSockets.js.
+import assert from 'node:assert/strict';
+import { jsonBytes } from '../../../ts/base/bytes.js';
+import { decodeCursor, encodeCursor, shardsIn } from '../../../ts/client/cursor.js';
+import { credentialsOf } from '../../../ts/server/credentials.js';
+import type { FrontRequest } from '../../../ts/server/front.js';
+import { needsOfRequest } from '../../../ts/server/http-needs.js';
+import { forbidden } from '../../../ts/server/http-origin.js';
+import { percentDecode, Query, revisionOfTag, splitOnce } from '../../../ts/server/http-text.js';
+import { parseTransaction } from '../../../ts/server/http-transact.js';
+import { parseIdempotencyKey } from '../../../ts/server/idempotent-writer.js';
+import { decoder, type Target, withCode } from '../decoder.js';
+import { A, ID, jsonOf, M, NONE, textOf, UID, Z } from './forms.js';
+
+const TRAIL = { cluster: ID, group: 2, position: 5, first: A, end: Z, unsent: NONE };
+
+function withJsonBytes(fields: object): object {
+  return Object.fromEntries(
+    Object.entries(fields).map(([name, value]) => [name, value instanceof Uint8Array ? jsonBytes(value) : value]),
+  );
+}
+
+export const HTTP: Target = {
+  percent: decoder({
+    samples: ['users/a%20b%00%fF+'],
+    decode: (text) => percentDecode(textOf(text), 'key'),
+    encode: (bytes) => Buffer.from(bytes).toString('hex').replaceAll(/../g, '%$&'),
+  }),
+  query: decoder({
+    samples: ['key=a+%2Fb&limit=10', 'reverse&consistency=stale'],
+    decode(text) {
+      const query = new Query(textOf(text), ['key', 'limit', 'reverse', 'consistency']);
+      return [query.text('key'), query.integer('limit', 1, 2 ** 32), query.flag('reverse'), query.consistency()];
+    },
+    check: ([key], text) => assert.equal(key ?? null, new URLSearchParams(textOf(text)).get('key')),
+  }),
+  'http-needs': {
+    samples: [
+      'PUT /v1/kv/a%2Fb',
+      'GET /v1/scan?gt=a&lte=%ff',
+      'GET /v1/watch?prefix=a',
+      'POST /v1/transact {"ops":[{"delete":"a"}]}',
+    ],
+    decode(text) {
+      const [method, url = '', body = ''] = textOf(text).split(' ');
+      const [path, query] = splitOnce(url, '?');
+      return needsOfRequest({ request: { method, path, query } as FrontRequest, body: Buffer.from(body, 'latin1') });
+    },
+    isRefusal: withCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
+  },
+  transaction: decoder({
+    samples: [
+      '{"ops":[{"put":"a","value":{"base64":"AP8="},"ttlMs":5}],"when":[{"key":"a","revision":3}]}',
+      '{"ops":[{"increment":"n","by":-2},{"delete":"a"}],"when":[{"key":"a","exists":true}]}',
+      '{"ops":[{"append":"a","value":"b"}],"when":[{"key":"a","value":"c"}]}',
+    ],
+    decode: parseTransaction,
+    encode: ({ operations, when }) => jsonOf({ ops: operations.map(withJsonBytes), when: when.map(withJsonBytes) }),
+  }),
+  etag: decoder({
+    samples: [' "42" '],
+    decode: (text) => revisionOfTag(textOf(text), 'If-Match'),
+    encode: (revision) => `"${revision}"`,
+  }),
+  'idempotency-key': decoder({
+    samples: [`7-${UID}-1`, `"2.7-${UID}-30"`],
+    decode: (text) => parseIdempotencyKey(textOf(text)),
+    encode: ({ group, session, sequence }) =>
+      `${group}.${session.id}-${Buffer.from(session.secret).toString('hex')}-${sequence}`,
+  }),
+  authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => credentialsOf(textOf(text)) },
+  host: {
+    samples: ['localhost:2460', '[::1]:2460', '127.0.0.1'],
+    decode: (text) =>
+      forbidden({ header: (name) => (name === 'host' ? textOf(text) : '') }, true) === undefined || undefined,
+  },
+  cursor: decoder({
+    samples: [
+      [TRAIL],
+      [
+        { ...TRAIL, end: M, unsent: A },
+        { ...TRAIL, group: 3, first: M },
+      ],
+    ].map(encodeCursor),
+    decode: (text) => decodeCursor(textOf(text), TRAIL),
+    isRefusal: (error) => /^(TypeError: cursor must|RangeError: the cursor)/.test(String(error)),
+    encode: encodeCursor,
+    check(trails, text) {
+      assert.equal(shardsIn(textOf(text)), trails.length);
+      // Access is checked for the range, so a cursor must not lead out of it.
+      const keys = trails.flatMap(({ first, end, unsent }) =>
+        unsent.length > 0 ? [first, end, unsent] : [first, end],
+      );
+      assert.ok(keys.every((key) => A.compare(key) <= 0 && Z.compare(key) >= 0));
+    },
+  }),
+};

@@ -1,0 +1,22 @@
+import { basename } from 'node:path';
+import { listFiles } from '../../checks/sources.js';
+import type { Target } from '../decoder.js';
+import { ACCESS } from './access.js';
+import { ANSWERS } from './answers.js';
+import { CLIENT_FRAMES } from './client-frames.js';
+import { HTTP } from './http.js';
+import { PEERS } from './peers.js';
+import { RESP } from './resp.js';
+import { SETTINGS } from './settings.js';
+
+export const TARGETS: Readonly<Record<string, Target>> = {
+  'client-frames': CLIENT_FRAMES,
+  answers: ANSWERS,
+  peers: PEERS,
+  http: HTTP,
+  resp: RESP,
+  access: ACCESS,
+  settings: SETTINGS,
+};
+
+export const RUST_TARGETS = listFiles('native/fuzz/fuzz_targets', ['.rs']).map((file) => basename(file, '.rs'));

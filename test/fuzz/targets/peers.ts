@@ -1,0 +1,187 @@
+// What nodes, and processes that share a folder, send to each other; and what they read back from their logs.
+import assert from 'node:assert/strict';
+import type { Socket } from 'node:net';
+import { crc32 } from 'node:zlib';
+import { Pipe } from '../../../ts/embed/shared/pipe.js';
+import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
+import { piecesOf } from '../../../ts/engine/pieces.js';
+import { decodeGroupConf, encodeGroupConf, foundedBy, ROLE } from '../../../ts/proto/group-conf.js';
+import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
+import {
+  decodeForward,
+  decodeRaftFrame,
+  encodeForward,
+  encodeGuestFrame,
+  encodeRaftFrame,
+  numberPeerFrame,
+  PEER_FRAME,
+  PEER_PREFIX_BYTES,
+  readPeerPrefix,
+} from '../../../ts/proto/peer-frames.js';
+import {
+  decodePeerHello,
+  decodePeerRefusal,
+  encodePeerHello,
+  encodePeerRefusal,
+} from '../../../ts/proto/peer-hello.js';
+import { boundsOf } from '../../../ts/proto/snapshot-bounds.js';
+import {
+  decodeSnapshotChunk,
+  decodeSnapshotFrame,
+  decodeSnapshotOffer,
+  decodeSnapshotWant,
+  encodeSnapshotChunk,
+  encodeSnapshotOffer,
+  encodeSnapshotWant,
+} from '../../../ts/proto/snapshot-frames.js';
+import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
+import type { Message } from '../../../ts/raft/messages.js';
+import { FrameReader } from '../../../ts/transport/frame-reader.js';
+import { bufferOf, decoder, stream, type Target, withCode } from '../decoder.js';
+import { A, behind, ID, jsonOf, M, NONE, UID, Z } from './forms.js';
+
+const peerFrame = behind(PEER_PREFIX_BYTES);
+const payload = behind(0);
+const FRAME_BYTES_MAX = 40;
+const TAIL_BYTES = 64;
+const FORWARD = { request: 1, deadlineMs: 2 };
+const OFFER = { transfer: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunks: 6, bytes: 7 };
+const SAID = { from: 1, to: 2, term: 3, session: 4, commit: 5, truncatable: 1, round: 6, index: 7, logTerm: 2 };
+const APPEND: Message = { ...SAID, type: 'append', entries: [], last: 8 };
+const OTHERS: Message[] = [
+  { ...SAID, type: 'vote', handedOver: true },
+  { ...SAID, type: 'snapshot' },
+];
+const WORDS: GroupWord[] = [
+  { what: 'summons', group: 2, replica: 3, votes: true, index: 4, conf: 'AA==', start: 'é' },
+  { what: 'place', group: 2, nodes: [1, 2], conf: 3 },
+  { what: 'known', group: 1, sums: [5] },
+  { what: 'rest', group: 2, term: 1, index: 2 },
+  { what: 'split', group: 2, id: 3, key: 'm' },
+];
+
+/** Numbers and checksums of all frames, in place. */
+function repaired(bytes: Buffer): Buffer {
+  for (let at = 0, number = 0; at + PEER_PREFIX_BYTES <= bytes.length; number++) {
+    const end = at + PEER_PREFIX_BYTES + bytes.readUInt32LE(at);
+    bytes.writeUInt32LE(crc32(bytes.subarray(at + PEER_PREFIX_BYTES, end)), at + 8);
+    numberPeerFrame(bytes.subarray(at), number);
+    at = end;
+  }
+  return bytes;
+}
+
+function frames(chunks: readonly Buffer[]): unknown[] {
+  const [reader, found] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
+  for (const chunk of chunks) reader.push(chunk, (kind, head, tail) => found.push([kind, head.slice(), tail.slice()]));
+  assert.ok(reader.room().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
+  return found;
+}
+
+function piped(chunks: readonly Buffer[]): unknown[] | undefined {
+  const listeners = new Map<string, (chunk: Buffer) => void>();
+  const socket = {
+    destroyed: false,
+    unref: () => socket,
+    on: listeners.set.bind(listeners),
+    destroy: () => {
+      socket.destroyed = true;
+    },
+  };
+  const found: unknown[] = [];
+  const take = (message: unknown): void => void found.push(message);
+  new Pipe(socket as unknown as Socket, { frame: take, note: take, closed: () => undefined });
+  for (const chunk of chunks) listeners.get('data')?.(chunk);
+  return socket.destroyed ? undefined : found;
+}
+
+async function pieces(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
+  async function* coming(): AsyncGenerator<Buffer> {
+    yield* chunks;
+  }
+  const [found, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
+  for await (const piece of piecesOf(coming(), bytes)) found.push(piece);
+  assert.equal(4 * found.length + Buffer.concat(found).length, bytes, 'bytes are lost');
+  return found;
+}
+
+const writer = new BatchWriter();
+
+function encodeBatch({ origin, sequence, commands }: Batch): Uint8Array {
+  for (const command of commands) writer.add(command, command.length);
+  return Buffer.from(writer.finish(origin, sequence));
+}
+
+export const PEERS: Target = {
+  'peer-stream': decoder({
+    samples: [
+      Buffer.concat([encodeForward(PEER_FRAME.forward, FORWARD, A), A, encodeGuestFrame(PEER_FRAME.question, M)]),
+    ],
+    ...stream(frames),
+    decode: (input) => frames([repaired(input)]),
+  }),
+  'peer-prefix': decoder({
+    samples: [encodeGuestFrame(PEER_FRAME.question, M)],
+    decode: (input) => readPeerPrefix(repaired(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
+    check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
+  }),
+  'peer-hello': peerFrame(decodePeerHello, encodePeerHello, {
+    ...{ version: '0.1.0', levelMax: 1, founders: 'f', cluster: 'c', replica: 1, to: 2, term: 3, frameBytesMax: 4 },
+    ...{ uid: UID, knownUid: UID, boot: UID, knownBoots: [UID], continues: UID, blank: true, damaged: true },
+    ...{ clientAddress: 'a:1', peerAddress: 'a:2', members: [1, 2], nextId: 3, labels: { zone: 'a' } },
+  }),
+  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, { code: 'ERAFT_CONFIG', about: 1, why: 'why' }),
+  raft: peerFrame(
+    (head) =>
+      decodeRaftFrame(head, TAIL_BYTES).map(({ group, message, start, end }) => ({
+        group,
+        message,
+        recordBytes: end - start,
+      })),
+    encodeRaftFrame,
+    ...OTHERS.map((message) => [
+      { group: 1, message, recordBytes: 0 },
+      { group: 2, message: APPEND, recordBytes: TAIL_BYTES },
+    ]),
+  ),
+  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forward, head, NONE), FORWARD),
+  'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
+  'snapshot-want': peerFrame(decodeSnapshotWant, encodeSnapshotWant, {
+    group: 1,
+    transfer: 2,
+    next: 3,
+    refused: 'why',
+  }),
+  'snapshot-chunk': peerFrame(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
+    group: 1,
+    transfer: 2,
+    number: 3,
+  }),
+  'snapshot-frame': {
+    samples: [encodeSnapshotOffer(OFFER)],
+    decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
+  },
+  'snapshot-bounds': {
+    samples: [Buffer.concat([Buffer.alloc(124), Buffer.of(1, 0x80, 0, 0), A, Z])],
+    decode: boundsOf,
+  },
+  'group-words': { samples: WORDS.map((word) => jsonOf([word])), decode: decodeGroupWords, anyNumbers: true },
+  'group-conf': payload(decodeGroupConf, encodeGroupConf, foundedBy([1, 2]), {
+    ...foundedBy([1]),
+    members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
+    nextId: 2 ** 33,
+    parent: 2,
+  }),
+  'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
+  pipe: { samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')], ...stream(piped), anyNumbers: true },
+  'engine-batch': {
+    ...payload(decodeBatch, encodeBatch, { origin: 1, sequence: 2, commands: [A, NONE, Buffer.from(UID)] }),
+    isRefusal: withCode('ERAFT_DATA_DAMAGED'),
+    anyNumbers: true,
+  },
+  'engine-pieces': {
+    samples: [bufferOf('\x05\0\0\0first\0\0\0\0\x05\0\0\0third')],
+    ...stream(pieces),
+    isRefusal: withCode('ERAFT_DATA_DAMAGED'),
+  },
+};

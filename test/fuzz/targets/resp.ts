@@ -1,0 +1,54 @@
+// The Redis protocol. What its commands mean is fuzzed in Rust.
+import assert from 'node:assert/strict';
+import { demandPattern, matches, prefixOf } from '../../../ts/redis/glob.js';
+import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
+import { RequestReader } from '../../../ts/redis/request-reader.js';
+import { decoder, stream, type Target } from '../decoder.js';
+import { textOf } from './forms.js';
+
+/** What it quotes of the input does not become a second reply. */
+const isRefusal = (error: unknown): boolean =>
+  error instanceof RedisError && /^-ERR [^\r\n]*\r\n$/.test(errorReply(error) ?? '');
+
+function requests(chunks: readonly Buffer[]): string[][] | undefined {
+  const reader = new RequestReader();
+  const found = [];
+  let bytes = 0;
+  for (const chunk of chunks) {
+    reader.take(chunk);
+    bytes += chunk.length;
+    for (let words = reader.next(); words !== undefined; words = reader.next()) found.push(words);
+    assert.ok(reader.heldBytes <= 2 * bytes, 'it makes room for what has not come');
+  }
+  return found.length === 0 ? undefined : found.map((words) => words.map(textOf));
+}
+
+const encode = (all: readonly string[][]): string => all.map((words) => array(words.map(bulk))).join('');
+
+export const RESP: Target = {
+  'resp-arrays': decoder({
+    samples: [encode([['SET', '', 'a\r\nb']]), `*-1\r\n${encode([['PING'], ['GET', 'key']])}`],
+    ...stream(requests),
+    // Else most walks would end as inline commands.
+    decode: (input) => (input.indexOf('*') === 0 ? requests([input]) : undefined),
+    encode,
+    isRefusal,
+  }),
+  'resp-inline': decoder({
+    samples: [`set "a\\x41\\n" 'b\\''\r\n`, '\nping\n'],
+    ...stream(requests),
+    encode,
+    isRefusal,
+  }),
+  'resp-integer': { samples: ['0', '-42'], decode: parseInteger, isRefusal, anyNumbers: true },
+  'resp-glob': decoder({
+    samples: ['user:*:[a-c]? user:12:bx', '\\*[^x\\]]* *ab'],
+    decode(input) {
+      const [pattern = '', text = ''] = textOf(input).split(' ');
+      return matches(demandPattern(pattern), text) ? { pattern, text } : undefined;
+    },
+    // Only the keys with that prefix are looked at, and access is checked for them.
+    check: ({ pattern, text }) => assert.ok(text.startsWith(prefixOf(pattern))),
+    isRefusal,
+  }),
+};

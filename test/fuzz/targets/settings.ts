@@ -1,0 +1,36 @@
+// What operators write: addresses and the values of options.
+import assert from 'node:assert/strict';
+import { bytes, integer, type Kind, labels, peers } from '../../../ts/cli/config/kinds.js';
+import { isEndpoint, parseEndpoints } from '../../../ts/client/endpoints.js';
+import { parseHostPort } from '../../../ts/transport/address.js';
+import { type Decoder, decoder, type Target, withCode } from '../decoder.js';
+import { textOf } from './forms.js';
+
+/** What --print-config shows can be given again. */
+function option(kind: Kind, ...samples: string[]): Decoder {
+  return decoder({
+    samples,
+    decode: (text) => kind.parse(textOf(text)),
+    encode: kind.show,
+    isRefusal: (error) => error?.constructor === Error,
+  });
+}
+
+export const SETTINGS: Target = {
+  address: decoder({
+    samples: ['example.org:2470', '[::1]:0'],
+    decode: (text) => parseHostPort(textOf(text)),
+    encode: ({ host, port }) => `[${host}]:${port}`,
+    isRefusal: withCode('ERAFT_CONFIG'),
+  }),
+  endpoints: decoder({
+    samples: ['a.b:1, [::1]:2460'],
+    decode: (text) => parseEndpoints(textOf(text)),
+    check: (all) => assert.ok(all.every((each) => isEndpoint(each) && parseHostPort(each).port > 0)),
+    isRefusal: withCode('ERAFT_CONFIG'),
+  }),
+  'option-integer': option(integer(0), '1000'),
+  'option-bytes': option(bytes(0), '64MiB', '4096'),
+  'option-peers': option(peers, '1=a:1, 2=[::1]:2'),
+  'option-labels': option(labels, 'zone=a,machine=m-1'),
+};
