@@ -69,11 +69,15 @@ export const HTTP: Target = {
       `${group}.${session.id}-${Buffer.from(session.secret).toString('hex')}-${sequence}`,
   }),
   authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => credentialsOf(textOf(text)) },
-  host: {
-    samples: ['localhost:2460', '[::1]:2460', '127.0.0.1'],
-    decode: (text) =>
-      forbidden({ header: (name) => (name === 'host' ? textOf(text) : '') }, true) === undefined || undefined,
-  },
+  origin: decoder({
+    samples: ['localhost:2460 http://localhost:2460', '[::1]:1 http://[::1]:1', '127.0.0.1'],
+    decode(text) {
+      const [host = '', origin = ''] = textOf(text).split(' ');
+      const headers: Record<string, string> = { host, origin };
+      return forbidden({ header: (name) => headers[name] ?? '' }, true, () => 'node:1') ? undefined : headers;
+    },
+    check: ({ host, origin }) => assert.ok(origin === '' || origin === `http://${host}`),
+  }),
   cursor: decoder({
     samples: [
       [TRAIL],
