@@ -49,6 +49,11 @@ export const NOT_RUN: readonly NotRun[] = [
     check: hasScript,
   },
   {
+    pattern: /^npm run (test:fuzz)(?: -- .*)?$/,
+    why: 'it builds the clone that is being tested, and runs for minutes; test/fuzz runs the same fuzzers for a moment',
+    check: hasScript,
+  },
+  {
     pattern: /^npm run (test:redis-suite)$/,
     why: 'it fetches the sources of Redis',
     check: hasScript,

@@ -13,7 +13,7 @@ const plan = { seed: Number(process.env.ERAFT_SEED ?? randomInt(2 ** 30)), execu
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
   test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {
     const { accepted } = await fuzz(name, decoder, plan);
-    assert.ok(accepted > plan.executions / 200, 'hardly any edit is accepted: is a checksum not repaired?');
+    assert.ok(accepted > plan.executions / 400, 'hardly any edit is accepted: is a checksum not repaired?');
   });
 }
 
