@@ -39,6 +39,7 @@ const HTTP = {
   'GET /v1/scan': ADMINS,
   'GET /metrics': MONITORS,
   'GET /v1/status': MONITORS,
+  'GET /v1/trend': MONITORS,
   'GET /v1/cluster/nodes': MONITORS,
   'GET /v1/cluster/shards': MONITORS,
   'POST /v1/cluster/nodes?op=lead&id=1': ADMINS,
