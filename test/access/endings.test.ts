@@ -54,13 +54,17 @@ guardedTest('a token is rotated under writes, and none fails or happens twice', 
 guardedTest('who loses a right amid writes goes on with those that are left', async (node) => {
   const client = await node.client(await tokenOf(node.store, 'ada', { write: ['a/', 'b/'] }));
   await client.put('a/1', 'x');
+  let isNarrowed = false;
   const writing = assert.rejects(
     async () => {
-      for (;;) await client.put('a/1', 'x');
+      while (!isNarrowed) await client.put('a/1', 'x');
+      await client.put('a/1', 'x');
     },
     { code: /FORBIDDEN|SESSION_EXPIRED/ },
   );
-  await Promise.all([node.store.users.update('ada', { write: ['b/'] }), writing]);
+  await node.store.users.update('ada', { write: ['b/'] });
+  isNarrowed = true;
+  await writing;
   await client.put('b/1', 'x');
 });
 
