@@ -8,7 +8,7 @@ import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
 import { Rows } from '../../ts/engine/rows.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import { gate, List } from './machines.js';
-import { Place, QUICK } from './place.js';
+import { Place, QUICK, threePeers } from './place.js';
 
 /** Its snapshots wait until they are let go. */
 class Slow extends List {
@@ -120,4 +120,13 @@ test('a journal writes no key of another shard', async () => {
   await rows.cluster.split('j\0');
   await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
   assert.equal(await rows.lastPosition({}), 1);
+});
+
+test('the members of a new cluster can be opened one after the other', async () => {
+  await using place = new Place();
+  const peers = await threePeers();
+  const first = await place.open(1, { id: 1, peers });
+  for (const id of [2, 3]) await place.open(id, { id, peers });
+  await first.propose('a');
+  assert.deepEqual(await first.query(null), ['a']);
 });

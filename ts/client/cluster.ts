@@ -147,6 +147,8 @@ export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): 
     if (!EraftError.is(error) || !isAsked) throw error;
     const { code, message, cause } = error;
     if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
+    // The change itself may have ended the token, and the connection with it.
+    if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
     if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;
     throw new EraftError(code, 'nobody waits for the change any more; it may still be made', {
       cause,

@@ -99,8 +99,13 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
       throw error;
     });
     const replica = new Replica<Result, Question, Answer>(node, options, timeoutMs);
+    const { rebuilt } = replica.#engine;
+    // Until a cluster has formed there is nothing to read, and its other members may be opened only after this one.
+    const awaitsOthers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
     try {
-      await keepingAlive(replica.#engine.rebuilt);
+      if (awaitsOthers)
+        rebuilt.catch(() => undefined); // told as 'failed'
+      else await keepingAlive(rebuilt);
       return replica;
     } catch (error) {
       await replica.close();
