@@ -123,3 +123,31 @@ for (const isSplit of [false, true]) {
     },
   );
 }
+
+storesTest(
+  'a node that was away takes nothing for the leader from those who were removed meanwhile',
+  async (open, dir) => {
+    const peers = { 1: await addressOf(), 2: await addressOf(), 3: await addressOf() };
+    const start = (id: number) => open({ ...SMALL, dir: join(dir, `${id}`), id, peers, auth: true });
+    const [one, two, three] = await Promise.all([start(1), start(2), start(3)]);
+    const token = await tokenOf(one, 'eve', { admin: true });
+    await three.get('k', { consistency: 'stale', minRevision: (await one.put('k', 'v')).revision });
+    await three.close();
+    await one.users.remove('eve');
+    await Promise.all([one.close(), two.close()]);
+    const { address } = await (await start(3)).serve(ANYWHERE);
+    assert.equal(await statusAt(address, token), 200);
+    const ask = async (method: string, query: string): Promise<string> =>
+      (await fetch(`http://${address}/v1/kv/k?${query}`, { method, headers: bearer(token) })).text();
+    for (const method of ['GET', 'PUT']) assert.match(await ask(method, 'timeout=100'), /confirm its users/);
+    assert.equal(await ask('GET', 'consistency=stale'), 'v');
+    await start(1);
+    while ((await statusAt(address, token)) !== 401);
+  },
+);
+
+guardedTest('nobody changes users behind its own removal', async (node) => {
+  const { users } = await node.client(await tokenOf(node.store, 'eve', { admin: true }));
+  await Promise.allSettled([users.remove('eve'), users.add('back', { admin: true })]);
+  assert.deepEqual(await node.store.users.list(), []);
+});

@@ -87,3 +87,21 @@ guardedTest(
 guardedTest('Redis: a silent stranger is sent away', async (node) => void (await closed(await raw(node.redisPort))), {
   limits: { handshakeMs: 1 },
 });
+
+guardedTest('who asks for all places of HTTP leaves some, and can be removed', async (node) => {
+  const token = await tokenOf(node.store, 'eve', { read: [''] });
+  const never = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
+  const asked = Array.from({ length: 257 }, () => node.ask(token, never));
+  assert.equal((await Promise.any(asked)).status, 429);
+  assert.equal((await node.ask(ROOT_TOKEN, 'PUT /v1/kv/b')).status, 200);
+  assert.equal((await node.ask(ROOT_TOKEN, 'POST /v1/users?op=remove&name=eve')).status, 200);
+});
+
+guardedTest('a WebSocket counts before its hello, and an empty transaction writes nothing', async (node) => {
+  const token = await tokenOf(node.store, 'eve', { limits: { connections: 1 } });
+  await Messages.open(node.port, '/v1/ws', bearer(token));
+  assert.equal((await node.ask(token, 'GET /v1/whoami')).status, 429);
+  const { revision } = await node.store.put('a', '');
+  await typed(node.redisPort, `auth ${ROOT_TOKEN}`, 'multi', 'exec');
+  assert.equal((await node.store.put('a', '')).revision, revision + 1);
+});

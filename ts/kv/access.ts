@@ -7,7 +7,7 @@
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../proto/users.js';
-import type { Allowance } from './allowance.js';
+import type { Allowance, Share } from './allowance.js';
 import type { Act, Audit, Who } from './audit.js';
 
 /** `peer`: somebody who wants to join, at the port of the replicas. `shared`: the socket in a shared folder. */
@@ -42,7 +42,7 @@ export class OneKey implements KeyRange {
 
 export type Need =
   /** A watch is a read. A write may show what it finds at its keys. */
-  | { readonly right: 'read' | 'write'; readonly keys: KeyRange }
+  | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
   /** `observe`: status, metrics, members and shards. `admin`: changes of the cluster, backups, and whatever is not known. */
   | { readonly right: 'observe' | 'admin' };
 
@@ -59,6 +59,10 @@ export interface Identity {
   readonly whoami?: Whoami;
   /** Would it be let in again, with the same rights? Default: always. */
   readonly holds?: () => boolean;
+  /** May it have been revoked long ago, without this node hearing of it? Default: never. */
+  readonly isInDoubt?: () => boolean;
+  /** Default: it may take all that a node has. */
+  readonly share?: Share | undefined;
 }
 
 /** Returns undefined, or a better reason, for whom it does not let in. Must not throw. */
@@ -86,6 +90,15 @@ export const SOME_KEYS: Need = { right: 'read', keys: { first: new Uint8Array(1)
 /** Valid as long as `key`. */
 export function needOfKey(right: 'read' | 'write', key: Bytes): Need {
   return { right, keys: new OneKey(typeof key === 'string' ? Buffer.from(key) : key) };
+}
+
+/** The same, of reads that ask no leader. */
+export function asStale(needs: readonly Need[]): Need[] {
+  return needs.map((need) => (need.right === 'read' ? { ...need, isStale: true } : need));
+}
+
+function isLocal(need: Need): boolean {
+  return 'keys' in need ? need.isStale === true : need.right === 'observe';
 }
 
 export class Access {
@@ -173,6 +186,10 @@ export class Caller {
     return this.#identity.may === 'everything' ? undefined : (this.#identity.fence ?? { read: [], write: [] });
   }
 
+  get share(): Share | undefined {
+    return this.#identity.share;
+  }
+
   get hasLeft(): boolean {
     return this.#hasLeft;
   }
@@ -182,14 +199,15 @@ export class Caller {
   }
 
   /**
-   * Why the request is not to be served: ERAFT_FORBIDDEN, ERAFT_OVERLOADED, ERAFT_UNAUTHENTICATED, or the EraftError that `needsOf` throws.
+   * Why the request is not to be served: ERAFT_FORBIDDEN, ERAFT_OVERLOADED, ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `needsOf` throws.
    * undefined: serve it.
    */
   refusal<R>(needsOf: (request: R) => readonly Need[], request: R, bytes = 0): EraftError | undefined {
     if (this.#hasLeft)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
     const { may, allowance } = this.#identity;
-    if (may === 'everything' && allowance === undefined) return undefined;
+    const isInDoubt = this.#identity.isInDoubt?.() === true;
+    if (may === 'everything' && allowance === undefined && !isInDoubt) return undefined;
     const tooMuch = allowance?.refusal();
     if (tooMuch !== undefined) return tooMuch;
     let needs: readonly Need[] = [];
@@ -201,6 +219,11 @@ export class Caller {
     } finally {
       allowance?.spend(Math.max(1, needs.length), bytes);
     }
+    if (isInDoubt && !needs.every(isLocal))
+      return new EraftError(
+        'ERAFT_UNAVAILABLE',
+        'this node reaches no leader who could confirm its users: call again, or ask another node',
+      );
     const lacking = needs.find((need) => !this.may(need));
     if (lacking === undefined) return undefined;
     const refusal = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${DEEDS[lacking.right]}`);

@@ -4,14 +4,15 @@
 // Claim:   a node with `auth` lets in only who shows its root token, or the token or certificate of a user.
 // Why:     whether to ask is an option of the node, and no part of the data. Users that are not read yet, unreadable, or missing from a
 //          backup are no users.
-// Not:     a node that is cut off knows the users as they were. It serves nothing but what it had by then.
+// Not:     a node that is cut off knows the users as they were. From its start until a majority has confirmed them, and `TRUST_MS` after
+//          the last time, they get only stale reads and the status.
 // Checked: test/access
 import { compareBytes, equalBytes, prefixEnd } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { bytesOfPrefix, hashOfToken, type Rights, type TokenInfo, type Whoami } from '../proto/users.js';
 import { type AccessPolicy, ANYBODY, type Identity, type KeyRange, type Need, OneKey, UNRESTRICTED } from './access.js';
-import { Allowance } from './allowance.js';
+import { Allowance, Share } from './allowance.js';
 import { infoOf, ROOT, type StoredUser } from './user-table.js';
 
 /** A user, for as long as its rights stay the same. */
@@ -19,6 +20,8 @@ interface Account extends Identity {
   readonly rights: Rights;
 }
 
+/** Longer than an election: callers wait through that as they do without access control. */
+const TRUST_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
 const AS_ROOT: Identity = { name: ROOT, may: 'everything', whoami: { ...ANYBODY, name: ROOT, authenticated: true } };
 
@@ -32,6 +35,8 @@ export class Accounts {
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
   /** When tokens expire; the next one last. */
   #ends: number[] = [];
+  #confirmedAt = Number.NEGATIVE_INFINITY;
+  readonly #isInDoubt = (): boolean => this.#clock.now() - this.#confirmedAt > TRUST_MS;
 
   constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
     this.#rootHash = rootToken === undefined ? undefined : hashOfToken(rootToken);
@@ -59,7 +64,7 @@ export class Accounts {
     for (const { name, tokens, rights } of users) {
       const before = this.#byName?.get(name);
       const isSame = before !== undefined && JSON.stringify(before.rights) === JSON.stringify(rights);
-      const account = isSame ? before : accountOf(name, rights, this.#clock);
+      const account = isSame ? before : { ...accountOf(name, rights, this.#clock), isInDoubt: this.#isInDoubt };
       byName.set(name, account);
       for (const token of tokens) this.#byHash.set(token.hash, { account, token: infoOf(token) });
     }
@@ -67,6 +72,11 @@ export class Accounts {
     this.#ends = users
       .flatMap(({ tokens }) => tokens.flatMap(({ expiresAt }) => expiresAt ?? []))
       .sort((a, b) => b - a);
+  }
+
+  /** Every change before this time of the clock is adopted. */
+  confirm(at: number): void {
+    this.#confirmedAt = Math.max(this.#confirmedAt, at);
   }
 
   /** Has a token expired since the last call? */
@@ -109,7 +119,7 @@ function accountOf(name: string, rights: Rights, clock: Clock): Account {
       ? fence[need.right].some((prefix) => covers(prefix, need.keys))
       : monitor && need.right === 'observe';
   const allowance = Object.keys(limits).length > 0 ? new Allowance(name, limits, clock) : undefined;
-  return { name, rights, may: admin ? 'everything' : may, fence, allowance };
+  return { name, rights, may: admin ? 'everything' : may, fence, allowance, share: admin ? undefined : new Share() };
 }
 
 /** Does every key of the range begin so? */

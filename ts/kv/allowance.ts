@@ -46,3 +46,18 @@ export class Allowance {
     this.#used[what] += count;
   }
 }
+
+/** What one user has taken of things that a node has for all: three times what is left free, at most. So there is always room for others. */
+export class Share {
+  readonly #taken = new Map<object, number>();
+
+  /** How much of the pool must stay free because of this user. */
+  reserveOf(pool: object): number {
+    return (this.#taken.get(pool) ?? 0) / 3;
+  }
+
+  /** @param amount - negative: it is given back */
+  take(pool: object, amount: number): void {
+    this.#taken.set(pool, (this.#taken.get(pool) ?? 0) + amount);
+  }
+}

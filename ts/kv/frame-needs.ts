@@ -5,11 +5,11 @@ import { COMMAND, type DecodedCommand, decodeCommands } from '../proto/command-b
 import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
 import { decodeMembersRequest } from '../proto/members.js';
 import { decodePlacementRequest } from '../proto/placement.js';
-import { decodeReadKeys } from '../proto/read-batch.js';
+import { decodeReadHead, decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import { isSystemRequest } from '../proto/system-frames.js';
 import { decodeUsersRequest } from '../proto/users.js';
-import { ADMIN, ALL_KEYS, type Need, needOfKey, OBSERVE } from './access.js';
+import { ADMIN, ALL_KEYS, asStale, type Need, needOfKey, OBSERVE, SOME_KEYS } from './access.js';
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
 const WITHOUT_KEY = kinds('register', 'transact');
@@ -32,11 +32,13 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
       return decodeCommands(body)
         .filter((command) => !WITHOUT_KEY.has(command.kind))
         .map(needOfCommand);
-    case FRAME.read:
-      return decodeReadKeys(body).map((key) => needOfKey('read', key));
+    case FRAME.read: {
+      const needs = decodeReadKeys(body).map((key) => needOfKey('read', key));
+      return decodeReadHead(body).linearizable ? needs : asStale(needs);
+    }
     case FRAME.scan: {
-      const { first, end } = decodeScanRequest(body);
-      return [{ right: 'read', keys: { first, end } }];
+      const { first, end, linearizable } = decodeScanRequest(body);
+      return [{ right: 'read', keys: { first, end }, isStale: !linearizable }];
     }
     case FRAME.watch:
       return needsOfWatch(decodeChangeRequest(body, group));
@@ -64,5 +66,5 @@ function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
   if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
   // A waiter for a lock names no key, but the secret id of its own request.
   const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
-  return isOwnTurn ? [] : [range];
+  return [isOwnTurn ? SOME_KEYS : range];
 }

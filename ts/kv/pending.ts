@@ -127,7 +127,7 @@ export class Pending {
   }
 
   #lateCode(): keyof typeof LATE {
-    if (!this.isWrite && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
+    if (!this.isWrite && !this.isInDoubt && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
     return this.fate === 'in-doubt' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
 

@@ -32,7 +32,8 @@ const WAITING_MAX = 256;
  *
  * SAFETY: changes that meet, or come again.
  * Claim:   each is made once, and undoes no other: a token that was revoked stays so.
- * Why:     the table is replaced only if it has the revision that was read, and it names its last changes.
+ * Why:     the table is replaced only if it has the revision that was read, and it names its last changes. The caller is judged by
+ *          that very table, so nobody makes a change behind the one that removes it.
  * Checked: test/access/cluster.test.ts
  */
 export class UserDesk {
@@ -100,6 +101,9 @@ export class UserDesk {
     while (!pending.abandoned()) {
       const { revision, table } = await this.#row.newest();
       if (table.changes.includes(request.change)) return table;
+      this.#news?.adopt({ revision, table });
+      if (pending.from.caller?.hasLeft)
+        throw new EraftError('ERAFT_FORBIDDEN', 'the token or the rights of the caller have changed meanwhile');
       const next = changed(table, request, this.#unixMs());
       if (await this.#row.replace(revision, next)) return next;
     }

@@ -5,10 +5,11 @@ import type { KvContext } from './context.js';
 import { UserRow, type UserVersion } from './user-row.js';
 
 const LOOK_MS = 200;
+const ASK_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
- * It reads its own store, which needs no majority. And it asks the leader when it finds one, and when it is told of a change: a node that
+ * It reads its own store, which needs no majority. And it asks the leader every few seconds, and when it is told of a change: a node that
  * has much log to apply must not go by old users meanwhile. Whatever has the higher revision counts.
  */
 export class UserNews {
@@ -17,9 +18,9 @@ export class UserNews {
   readonly #accounts: Accounts;
   readonly #access: Access;
   #revision = -1;
-  /** How far the store was applied at the last look, and who led at the last question. */
+  /** How far the store was applied at the last look. */
   #applied = 0;
-  #leader = 0;
+  #askedAt = Number.NEGATIVE_INFINITY;
   #lookedAt = Number.NEGATIVE_INFINITY;
   #isLooking = false;
   #isAsking = false;
@@ -37,11 +38,13 @@ export class UserNews {
     this.#lookedAt = now;
     // What fails is tried again.
     if (!this.#isLooking) this.#look().catch(ignore);
-    if (!this.#isAsking) this.#ask().catch(ignore);
+    if (!this.#isAsking && now - this.#askedAt >= ASK_MS) this.#ask(now).catch(ignore);
   }
 
   async refresh(): Promise<void> {
-    this.#adopt(await this.#row.newest());
+    const now = this.#context.clock.now();
+    if ((await this.#row.newestRevision()) > this.#revision) this.adopt(await this.#row.newest());
+    this.#accounts.confirm(now);
   }
 
   async #look(): Promise<void> {
@@ -51,25 +54,25 @@ export class UserNews {
     if (applied === this.#applied || (this.#revision < 0 && applied < node.commit)) return;
     this.#isLooking = true;
     try {
-      if ((await this.#row.revisionHere()) > this.#revision) this.#adopt(await this.#row.here());
+      if ((await this.#row.revisionHere()) > this.#revision) this.adopt(await this.#row.here());
       this.#applied = applied;
     } finally {
       this.#isLooking = false;
     }
   }
 
-  async #ask(): Promise<void> {
-    const { leader } = this.#context.host.group.node;
+  /** Without a leader the question waits, and is answered as soon as there is one. */
+  async #ask(now: number): Promise<void> {
     this.#isAsking = true;
     try {
-      if (leader !== 0 && leader !== this.#leader) await this.refresh();
-      this.#leader = leader;
+      await this.refresh();
+      this.#askedAt = now;
     } finally {
       this.#isAsking = false;
     }
   }
 
-  #adopt({ revision, table }: UserVersion): void {
+  adopt({ revision, table }: UserVersion): void {
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#accounts.adopt(table.users);

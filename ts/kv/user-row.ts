@@ -33,8 +33,11 @@ export class UserRow {
   }
 
   async revisionHere(): Promise<number> {
-    const { entries } = decodeScanPage(await this.#scanHere(true));
-    return entries.next() ? entries.revision : 0;
+    return revisionOf(await this.#scanHere(true));
+  }
+
+  async newestRevision(): Promise<number> {
+    return revisionOf(await answerTo(this.#context.ask, encodeUsersScan(true), FRAME.page));
   }
 
   /** @returns false: it has another revision by now, and stays as it is */
@@ -71,4 +74,9 @@ export class UserRow {
       this.#context.logger.error('the stored users are unreadable: add them again, with a root token');
     return { revision: entries.revision, table: table ?? NO_USERS };
   }
+}
+
+function revisionOf(page: Uint8Array): number {
+  const { entries } = decodeScanPage(page);
+  return entries.next() ? entries.revision : 0;
 }

@@ -116,6 +116,7 @@ export class Transaction {
     this.discard();
     if (hasFailed) refuse('EXECABORT Transaction discarded because of previous errors.');
     if (isSpoiled) return notRun;
+    if (queue.length === 0 && watched.length === 0) return array([]); // no limit has counted it
     const steps = queue.map((queued) => this.#stepOf(queued));
     const logged = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];

@@ -55,8 +55,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #hub: ConnectionShared;
   readonly #front: FrontConnection;
   #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
-  /** Known from its hello on. */
-  caller: Caller | undefined;
+  /** Who it is, or what its hello will be answered. It counts against the limits of its user from the start. */
+  readonly caller: Caller | undefined;
+  readonly #denial: EraftError | undefined;
   readonly #acts = new FrameActs();
   /** Request number to bytes of its frame. */
   readonly #inFlight = new Map<number, number>();
@@ -80,6 +81,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   constructor(hub: ConnectionShared, front: FrontConnection) {
     this.#hub = hub;
     this.#front = front;
+    const caller = hub.identify(front, () => this.#dismiss());
+    if (EraftError.is(caller)) this.#denial = caller;
+    else this.caller = caller;
     this.#timer = hub.clock.after(hub.limits.handshakeMs, () => this.#handshakeTooLate());
   }
 
@@ -136,6 +140,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
     this.#acts.abandon();
+    this.caller?.share?.take(this.#hub, -this.#inFlightBytes);
     this.caller?.leave();
     this.#stopTimer();
     this.#hub.ended(this, this.#inFlight.size, this.#inFlightBytes, code);
@@ -248,12 +253,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#refuseConnection(error, CLOSE.protocol);
       return;
     }
-    const caller = this.#hub.identify(this.#front, () => this.#dismiss());
-    if (EraftError.is(caller)) {
-      this.#refuseConnection(caller, CLOSE.policy);
+    if (this.#denial !== undefined) {
+      this.#refuseConnection(this.#denial, CLOSE.policy);
       return;
     }
-    this.caller = caller;
     this.#state = 'greeting';
     this.#hub.handle(bytes, this);
     this.#tellLeader();
@@ -305,7 +308,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const refusal =
       caller.refusal(needsOfFrame, bytes, bytes.length) ??
       (isWatch ? caller.refusalOfWatches(1) : undefined) ??
-      this.#hub.admit(bytes.length, this.#inFlightBytes);
+      this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.share?.reserveOf(this.#hub) ?? 0));
     if (refusal !== undefined) {
       this.#answerError(header, refusal);
       return;
@@ -314,6 +317,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (isWatch) caller.countWatches(this.#watches.add(header.request).size);
     this.#inFlight.set(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
+    caller.share?.take(this.#hub, bytes.length);
     this.#hub.handle(bytes, this);
   }
 
@@ -332,6 +336,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#inFlight.delete(request);
     if (this.#watches.delete(request)) this.caller?.countWatches(this.#watches.size);
     this.#inFlightBytes -= bytes;
+    this.caller?.share?.take(this.#hub, -bytes);
     this.#hub.answered(bytes);
   }
 

@@ -6,6 +6,8 @@ import { rightsOf } from './http-users.js';
 
 /** Others are refused, and may be a secret in the wrong place. */
 const PARAMETERS = ['id', 'by', 'count', 'key', 'node', 'nodes', 'force', 'name', 'ttlMs', 'retireMs'];
+/** Of a node, a shard or a token. People mistake the token itself for it. */
+const ID = /^[0-9a-f]{1,12}$/;
 const SHOWN_MAX = 256;
 
 /** The same handler, with a line in the audit. @param subject - the act, or its first part if it has an `op` */
@@ -26,7 +28,7 @@ export function audited(subject: string, handler: Handler): Handler {
 function actOf(subject: string, { request, body }: Exchange): Act {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';
-  const given = [...query].filter(([name]) => PARAMETERS.includes(name));
+  const given = [...query].filter(([name, text]) => PARAMETERS.includes(name) && (name !== 'id' || ID.test(text)));
   const shown = given.map(([name, text]) => [name, text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, SHOWN_MAX)]);
   const details = { ...Object.fromEntries(shown), ...(body.length > 0 && { rights: rightsOf(body) }) };
   return { act: /^[a-z]{1,16}$/.test(op) ? `${subject}.${op}` : subject, details };

@@ -2,6 +2,7 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { REQUESTS } from '../base/tracing.js';
+import type { Caller } from '../kv/access.js';
 import { USERS_REQUEST_BYTES_MAX } from '../proto/users.js';
 import { credentialsOf } from './credentials.js';
 import type { FrontRequest, FrontResponse } from './front.js';
@@ -171,7 +172,7 @@ export class HttpApi {
         request.path.length + request.query.length + body.length,
       );
       if (refusal !== undefined) throw refusal;
-      const answer = await inPlace(places, (isCrowded) =>
+      const answer = await inPlace(places, caller, (isCrowded) =>
         handler({ request, body, response, served, caller, unread: this.#unread, signal, closing, isCrowded }),
       );
       caller.sent(answer?.body.length ?? 0);
@@ -208,7 +209,11 @@ function routesOf({
     [KEY_QUERY_PATH, route(key, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
-    ['/v1/users', route({ GET: listUsers, POST: audited('users', changeUsers) }, requests, USERS_REQUEST_BYTES_MAX)],
+    // Places of its own: whoever takes all others can be removed.
+    [
+      '/v1/users',
+      route({ GET: listUsers, POST: audited('users', changeUsers) }, { ...requests }, USERS_REQUEST_BYTES_MAX),
+    ],
     ['/v1/whoami', route({ GET: whoami })],
     ['/v1/scan', route({ GET: scan }, downloads)],
     ['/v1/watch', route({ GET: watch, POST: watch }, watches, VALUE_BYTES_MAX)],
@@ -229,16 +234,21 @@ function routesOf({
 /** Has it answered, in one of the places. */
 async function inPlace(
   places: Places | undefined,
+  { share }: Caller,
   handle: (isCrowded: boolean) => ReturnType<Handler>,
 ): Promise<Answer | undefined> {
   if (places === undefined) return await handle(false);
   if (places.taken >= places.max)
     throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);
+  if (share !== undefined && places.taken + share.reserveOf(places) >= places.max)
+    throw new EraftError('ERAFT_OVERLOADED', `${places.taken} ${places.what}, and the rest is kept for other users`);
   places.taken += 1;
+  share?.take(places, 1);
   try {
     return await handle(2 * places.taken > places.max);
   } finally {
     places.taken -= 1;
+    share?.take(places, -1);
   }
 }
 

@@ -1,7 +1,7 @@
 // What a caller must be allowed to do for an HTTP request. A path that is not named here is for administrators.
 import { operationCommand } from '../client/options.js';
 import { BOUNDS, rangeOf } from '../client/range.js';
-import { ADMIN, type Need, needOfKey, OBSERVE } from '../kv/access.js';
+import { ADMIN, asStale, type Need, needOfKey, OBSERVE } from '../kv/access.js';
 import type { Exchange } from './http-exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './http-key.js';
 import { percentDecode, Query } from './http-text.js';
@@ -11,13 +11,14 @@ import { parseTransaction } from './http-transact.js';
 export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'body'>): readonly Need[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
-  if (path.startsWith(KEY_PATH)) return [needOfKey(right, percentDecode(path.slice(KEY_PATH.length), 'key'))];
   // Parameters that a path does not have are refused by its handler.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
+  const asAsked = (need: Need): Need[] => (query.text('consistency') === 'stale' ? asStale([need]) : [need]);
+  if (path.startsWith(KEY_PATH)) return asAsked(needOfKey(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':
-      return [needOfQuery(right, query)];
+      return asAsked(needOfQuery(right, query));
     case '/v1/watch':
       return [needOfQuery('read', query)];
     case '/v1/transact': {

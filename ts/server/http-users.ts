@@ -1,4 +1,7 @@
 // /v1/users and /v1/whoami: who may use the cluster.
+import { LinkedKeyValue } from '../client/linked-key-value.js';
+import { LocalLink } from '../client/local-link.js';
+import type { Users } from '../client/users.js';
 import { checkedRights, type Rights, TOKEN_MS_MAX } from '../proto/users.js';
 import { type Exchange, timeoutOf } from './http-exchange.js';
 import { type Answer, json } from './http-problem.js';
@@ -20,7 +23,17 @@ export async function listUsers({ request, served, signal }: Exchange): Promise<
   return json(200, await served.users.list({ timeoutMs, signal }), PRIVATE);
 }
 
-export async function changeUsers({ request, body, served: { users }, signal }: Exchange): Promise<Answer> {
+/** Over a link of its own, which says who asks: that is judged again when the change is made. */
+export async function changeUsers(exchange: Exchange): Promise<Answer> {
+  const { served, caller } = exchange;
+  const link = new LocalLink({
+    handle: (frame, from) => served.service.handle(frame, Object.assign(from, { caller })),
+  });
+  await using own = new LinkedKeyValue({ link });
+  return await change(own.users, exchange);
+}
+
+async function change(users: Users, { request, body, signal }: Exchange): Promise<Answer> {
   const op = new URLSearchParams(request.query).get('op') ?? '';
   const query = new Query(request.query, ['op', 'name', 'timeout', ...(PARAMETERS.get(op) ?? [])]);
   const options = { timeoutMs: timeoutOf(query), signal };
