@@ -1,7 +1,7 @@
 // What a front does with peers that are slow, silent, many or odd: the same on both.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
 import type { Front, FrontOptions, FrontRequest, FrontResponse } from '../../ts/server/front.js';
@@ -78,6 +78,36 @@ for (const kind of FRONTS) {
         socket.destroy();
       });
     });
+
+    test('an offer behind a request that is not answered yet ends no server', { skip: kind !== 'ws' }, () =>
+      withFront(
+        ({ path }, response) => void setImmediate(() => response.send(200, {}, path)),
+        async (front) => {
+          const socket = await raw(front.port);
+          const get = (path: string, more = ''): string => `GET ${path} HTTP/1.1\r\nHost: a\r\n${more}\r\n`;
+          socket.write(get('/a') + get('/b', 'Connection: Upgrade\r\nUpgrade: h2c\r\n'));
+          await readUntil(socket, /\/b$/);
+          socket.write(get('/c'));
+          await readUntil(socket, /\/c$/);
+          socket.destroy();
+        },
+      ),
+    );
+
+    test('who is refused a WebSocket keeps no place', { skip: kind !== 'ws' }, () =>
+      withFront(
+        OK,
+        async ({ port }) => {
+          for (let i = 0; i < 20; i++) {
+            const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined);
+            socket.write('GET /other HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n');
+            await readUntil(socket, /404/);
+            socket.end('x').resume();
+          }
+        },
+        { socketsMax: 8 },
+      ),
+    );
 
     test('two different lengths of one body are refused', () =>
       withFront(

@@ -145,6 +145,24 @@ test('who hangs up in the handshake frees its place, without a timer', { timeout
   await once(server.close(), 'close');
 });
 
+test('silent strangers give way to who comes after them', { timeout: timeoutMs }, async () => {
+  const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
+  const tls = await loadTls(await ofNode(1), { clock });
+  const gate = tls.gate({
+    callers: 'clients',
+    waitingMax: 2,
+    pass: () => assert.fail('it has come in'),
+    refusal: String,
+  });
+  const server = createServer((socket) => gate.take(socket));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = server.address() as AddressInfo;
+  await Promise.race([1, 2, 3].map(() => once(connect(port, '127.0.0.1').resume(), 'close')));
+  assert.equal(gate.waiting.length, 2);
+  gate.close();
+  await once(server.close(), 'close');
+});
+
 storesTest('beyond loopback, no port opens unprotected', async (open) => {
   const tls = await ofNode(1);
   const listen = '192.0.2.1:2470';

@@ -121,7 +121,12 @@ export class ClusterLink implements Link {
 
   open(events: LinkEvents): void {
     this.#events = events;
-    this.#stopWatching = this.#options.tls?.watch();
+    this.#stopWatching = this.#options.tls?.watch((trustsLess) => {
+      if (!trustsLess) return;
+      const reason = new EraftError('ERAFT_UNAVAILABLE', 'an authority is no longer trusted');
+      this.#shortcuts.failAll(reason);
+      this.#current?.fail(reason);
+    });
     this.#dialNext();
   }
 

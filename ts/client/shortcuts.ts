@@ -67,6 +67,10 @@ export class Shortcuts {
     return this.#heard !== undefined;
   }
 
+  failAll(reason: EraftError): void {
+    for (const shortcut of this.#all.values()) shortcut.fail(reason);
+  }
+
   close(): void {
     for (const shortcut of this.#all.values()) shortcut.close();
     this.#all.clear();

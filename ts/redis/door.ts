@@ -82,7 +82,12 @@ export class RedisDoor {
     await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
     const pass = (socket: Socket): void => this.#accept(socket);
-    const gate = this.#options.tls?.gate({ callers: 'clients', pass, refusal: (why) => `-ERR ERAFT_TLS: ${why}\r\n` });
+    const gate = this.#options.tls?.gate({
+      callers: 'clients',
+      waitingMax: this.#server.maxConnections / 4,
+      pass,
+      refusal: (why) => `-ERR ERAFT_TLS: ${why}\r\n`,
+    });
     this.#gate = gate;
     this.#server.on('connection', gate === undefined ? pass : (socket) => gate.take(socket));
     this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));

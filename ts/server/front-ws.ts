@@ -1,5 +1,5 @@
 // The front on node:http and the ws package: runs wherever Node runs.
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
@@ -16,8 +16,21 @@ const HEAD_TIMEOUT_MS = 10_000;
 /** How often Node looks for connections whose request is late. */
 const LATE_CHECK_MS = 2_000;
 
-/** What offers another protocol. */
-const OFFER_HEADERS: ReadonlySet<string> = new Set(['upgrade', 'connection', 'http2-settings']);
+/**
+ * Node takes every Upgrade header for the end of HTTP. Whoever offers another protocol than WebSocket (curl --http2, Java's HttpClient) is
+ * answered in HTTP/1.1, as RFC 9110, 7.8 allows.
+ */
+class Incoming extends IncomingMessage {
+  declare isOffered: boolean; // set before fields are made
+
+  get upgrade(): boolean {
+    return this.isOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
+  }
+
+  set upgrade(isOffered: boolean) {
+    this.isOffered = isOffered;
+  }
+}
 
 /** @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO (an address of another machine, a port that needs privileges) */
 export async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
@@ -37,15 +50,14 @@ class NodeFront implements Front {
   readonly #heartbeat: NodeJS.Timeout;
   /** Of clients with certificates: reading one costs more than a request. */
   readonly #names = new WeakMap<Socket, string | undefined>();
-  /** What node:http does with a new connection. */
-  readonly #speakHttp: (socket: Duplex) => void;
   #gate: Gate | undefined;
   #closed: Promise<void> | undefined;
 
   constructor(options: FrontOptions, handlers: FrontHandlers) {
     this.#options = options;
     this.#handlers = handlers;
-    this.#http = createServer({
+    this.#http = createServer<typeof IncomingMessage>({
+      IncomingMessage: Incoming,
       maxHeaderSize: HEAD_BYTES_MAX,
       headersTimeout: HEAD_TIMEOUT_MS,
       requestTimeout: Math.max(HEAD_TIMEOUT_MS, 2 * options.httpRequestMs), // of bodies that nobody wants; see ArrivingBody
@@ -54,10 +66,6 @@ class NodeFront implements Front {
       noDelay: true,
     });
     this.#http.maxConnections = options.socketsMax;
-    const listeners = this.#http.listeners('connection');
-    this.#speakHttp = (socket) => {
-      for (const listener of listeners) listener.call(this.#http, socket);
-    };
     this.#sockets = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -95,11 +103,13 @@ class NodeFront implements Front {
 
   /** With TLS, connections go through the gate first. node:http still listens: only then does it look for late requests. */
   #guard(): void {
+    const ofHttp = this.#http.listeners('connection');
     const gate = this.#options.tls?.gate({
       callers: 'clients',
+      waitingMax: this.#options.socketsMax / 4,
       pass: (socket) => {
         this.#names.set(socket, clientAt(socket));
-        this.#speakHttp(socket);
+        for (const listener of ofHttp) listener.call(this.#http, socket);
       },
       refusal: (why) => refusalOf({ status: 403, body: `ERAFT_TLS: ${why}\n` }),
     });
@@ -143,18 +153,20 @@ class NodeFront implements Front {
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    if (request.headers.upgrade?.toLowerCase() !== 'websocket') {
-      this.#stay(request, socket, head);
+    socket.on('error', () => socket.destroy());
+    if (this.#answers.get(request.socket)?.size) {
+      socket.destroy(); // answers that it still has to get would come amid the frames
       return;
     }
-    socket.on('error', () => socket.destroy());
     const path = splitUrl(request.url ?? '').path;
     const refusal =
       path === this.#options.socketPath
         ? this.#handlers.refusal(new NodeRequest(request, this.#options, clientAt(request.socket)))
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
     if (refusal !== undefined) {
-      socket.end(refusalOf(refusal));
+      // No timer of node:http watches it any more.
+      request.socket.setTimeout(HEAD_TIMEOUT_MS, () => socket.destroy());
+      socket.end(refusalOf(refusal), () => socket.destroy());
       return;
     }
     this.#sockets.handleUpgrade(request, socket, head, (ws) => {
@@ -163,20 +175,6 @@ class NodeFront implements Front {
       ws.once('close', () => this.#connections.delete(connection));
       connection.attach(this.#handlers.open(connection));
     });
-  }
-
-  /**
-   * Answers as HTTP/1.1 whoever offers another protocol (curl --http2, Java's HttpClient), as RFC 9110, 7.8 allows. Node takes
-   * every Upgrade header for the end of HTTP, so the request is put back in front of what follows it, without the offer.
-   */
-  #stay(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    let again = `${request.method} ${request.url} HTTP/${request.httpVersion}\r\n`;
-    for (let i = 0; i < request.rawHeaders.length; i += 2) {
-      const name = request.rawHeaders[i] ?? '';
-      if (!OFFER_HEADERS.has(name.toLowerCase())) again += `${name}: ${request.rawHeaders[i + 1]}\r\n`;
-    }
-    socket.unshift(Buffer.concat([Buffer.from(`${again}\r\n`, 'latin1'), head]));
-    this.#speakHttp(socket);
   }
 
   #checkPeers(): void {

@@ -126,7 +126,10 @@ export class HttpApi {
       answer = answerOf(error, request.header('idempotency-key') !== '');
       if (answer.status === 429) this.counts.rejected += 1;
       if (answer.status === 500 || response.started) {
-        this.#logger.error('an HTTP request failed', { path: request.path, error });
+        this.#logger.error('an HTTP request failed', {
+          path: request.path.startsWith(KEY_PATH) ? KEY_PATH : request.path,
+          error,
+        });
       }
       if (request.path === '/v1/watch') answer = forEventSource(request, answer);
     }
@@ -143,10 +146,11 @@ export class HttpApi {
   }
 
   async #handle(request: FrontRequest, response: FrontResponse, signal: AbortSignal): Promise<Answer | undefined> {
+    // They hold no data. Where the page may do nothing, it has to load to say so.
+    if (this.#page.has(request.path) && isGet(request.method)) return this.#page.answer(request);
     const reason = this.forbidden(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
     if (request.path === '/health' && isGet(request.method)) return health(this.#served);
-    if (this.#page.has(request.path) && isGet(request.method)) return this.#page.answer(request);
     const route = this.#route(request.path);
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw notAllowed(request.method, route);

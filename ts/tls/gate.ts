@@ -10,6 +10,8 @@ import type { Tls } from './tls.js';
 
 export interface GateOptions {
   readonly callers: 'nodes' | 'clients';
+  /** Of those that have not come in: beyond it the oldest gives way. Default: the port sees to that. */
+  readonly waitingMax?: number;
   /** Gets those who may come in. */
   readonly pass: (socket: Socket) => void;
   /** The last bytes for those who may not. */
@@ -69,6 +71,7 @@ export class Gate {
     const timer = this.#tls.clock.after(WAIT_MS_MAX, drop);
     this.#waiting.get(ends)?.socket.destroy(); // it was reset, and does not know yet
     this.#waiting.set(ends, { socket, timer, allowHalfOpen: socket.allowHalfOpen });
+    this.#makeRoom();
     socket.allowHalfOpen = false;
     socket.on('error', drop);
     socket.once('close', () => {
@@ -87,6 +90,15 @@ export class Gate {
   close(): void {
     this.#stopWatching();
     for (const socket of this.waiting) socket.destroy();
+  }
+
+  #makeRoom(): void {
+    const { waitingMax = Number.POSITIVE_INFINITY } = this.#o;
+    for (const [ends, { socket }] of this.#waiting) {
+      if (this.#waiting.size <= Math.ceil(waitingMax)) return;
+      this.#waiting.delete(ends);
+      socket.destroy();
+    }
   }
 
   /** A session that is resumed or negotiated again would escape the check of its certificate. */

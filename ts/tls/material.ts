@@ -65,7 +65,7 @@ export function materialOf(options: ClientTlsOptions, texts: Texts, node: number
   };
   const read = (part: Part) => attempt(part, 'is not a whole certificate in PEM', () => certificatesIn(texts[part]));
   const [authorities, [own, ...intermediates]] = [read('ca'), read('cert')];
-  const chain = own === undefined ? [] : chainOf(own, [...authorities, ...intermediates]);
+  const chain = own === undefined ? [] : chainOf(own, intermediates, authorities);
   if (own !== undefined) {
     const key = attempt('key', 'is not a whole private key in PEM, without a passphrase', () =>
       createPrivateKey(texts.key ?? ''),
@@ -73,8 +73,9 @@ export function materialOf(options: ClientTlsOptions, texts: Texts, node: number
     if (!own.checkPrivateKey(key)) throw unusable(options, 'key', 'belongs to another certificate');
     const fault = whyNotNow(chain) || (node === undefined ? '' : whyNotNode(nodeIn(own.toLegacyObject()), node));
     if (fault !== '') throw unusable(options, 'cert', fault);
-    const isTrusted = chain.some((each) => authorities.includes(each) && each.subject === each.issuer);
-    if (node !== undefined && !isTrusted) throw unusable(options, 'cert', UNTRUSTED);
+    const isTrusted = chain.some((each) => authorities.includes(each) && isRoot(each));
+    if (node !== undefined && !isTrusted)
+      throw unusable(options, 'cert', `${UNTRUSTED}. It holds the root; intermediates follow the certificate`);
   }
   return {
     texts,
@@ -97,11 +98,18 @@ function certificatesIn(pem: string | undefined): X509Certificate[] {
 }
 
 /** For messages and the expiry alone: connections are judged by OpenSSL. */
-function chainOf(own: X509Certificate, others: readonly X509Certificate[]): X509Certificate[] {
-  const longestFirst = others.toSorted((a, b) => endOf(b) - endOf(a));
+function chainOf(
+  own: X509Certificate,
+  served: readonly X509Certificate[],
+  authorities: readonly X509Certificate[],
+): X509Certificate[] {
+  // As a client finds it that has only the roots.
+  const others = [authorities.filter(isRoot), served, authorities].flatMap((some) =>
+    some.toSorted((a, b) => endOf(b) - endOf(a)),
+  );
   const chain = [own];
   for (const last of chain) {
-    const issuer = longestFirst.find((other) => last.checkIssued(other) && last.verify(other.publicKey));
+    const issuer = others.find((other) => last.checkIssued(other) && last.verify(other.publicKey));
     if (issuer !== undefined && !chain.includes(issuer) && chain.length < CHAIN_MAX) chain.push(issuer);
   }
   return chain;
@@ -114,6 +122,10 @@ function whyNotNow(chain: readonly X509Certificate[]): string {
     if (Date.parse(each.validFrom) > Date.now()) return `${who}is not valid yet (${each.validFrom}). Check the clock`;
   }
   return '';
+}
+
+function isRoot({ subject, issuer }: X509Certificate): boolean {
+  return subject === issuer;
 }
 
 function endOf({ validTo }: X509Certificate): number {

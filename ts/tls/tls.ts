@@ -15,6 +15,7 @@ import { nodeIn, whyNotNode } from './identity.js';
 import { type Material, materialOf, readTexts, type Texts } from './material.js';
 import { type ClientTlsOptions, isPath, PARTS, type TlsOptions } from './options.js';
 import type { TlsStatus } from './status.js';
+import { tryAsPeer } from './trial.js';
 
 /** Reading is the one way that notices a change on every file system, and behind swapped links. */
 const LOOK_MS = 1_000;
@@ -56,7 +57,9 @@ export class Tls {
 
   /** @throws EraftError (rejects) ERAFT_TLS */
   static async load(options: AnyTlsOptions, surroundings: TlsSurroundings): Promise<Tls> {
-    return new Tls({ ...options }, await readTexts(options), surroundings);
+    const tls = new Tls({ ...options }, await readTexts(options), surroundings);
+    if (surroundings.hasPeers) await tryAsPeer(tls.material);
+    return tls;
   }
 
   get isOptional(): boolean {
@@ -119,18 +122,20 @@ export class Tls {
     const seen = await readTexts(this.options).catch((error: Error) => error.message);
     this.#seen = seen;
     if (!isDeepStrictEqual(seen, before)) return;
-    const problem = typeof seen === 'string' ? seen : this.#take(seen);
+    const problem = typeof seen === 'string' ? seen : await this.#take(seen);
     if (problem !== '' && problem !== this.#problem)
       this.logger.warn('the TLS files cannot be used: going on with the old ones', { why: problem });
     this.#problem = problem;
   }
 
   /** @returns why not; '': they are in use */
-  #take(texts: Texts): string {
+  async #take(texts: Texts): Promise<string> {
     const old = this.material;
     if (isDeepStrictEqual(texts, old.texts)) return '';
     try {
-      this.material = materialOf(this.options, texts, this.#node);
+      const material = materialOf(this.options, texts, this.#node);
+      if (this.#node !== undefined) await tryAsPeer(material);
+      this.material = material;
       const trustsLess = old.authorities.some((each) => !this.material.authorities.includes(each));
       for (const watcher of this.#watchers) watcher(trustsLess);
     } catch (error) {

@@ -1,6 +1,6 @@
 // eraft doctor: asks every node that can be found, and prints what ts/doctor makes of it.
 import type { Command } from 'commander';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { networkReason } from '../../base/network-reason.js';
 import { counted } from '../../base/words.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
@@ -26,7 +26,7 @@ async function probe(address: string, options: GetOptions): Promise<Probe & { re
   try {
     const { status, body } = await httpGet(address, '/v1/status', options);
     if (status === 200) return { address, status: parseClusterStatus(body) };
-    const { code, message = `it answers with HTTP status ${status}` } = body.startsWith('{') ? JSON.parse(body) : {};
+    const { code = 'ERAFT_FAILED', message = `it answers with HTTP status ${status}` } = problemIn(body);
     const isDenial = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
     return { address, failure: String(message), ...(isDenial && { denial: new EraftError(code, String(message)) }) };
   } catch (error) {
@@ -35,6 +35,13 @@ async function probe(address: string, options: GetOptions): Promise<Probe & { re
     if ((error as Error).name === 'AbortError') return { address, failure: `no answer within ${options.timeoutMs} ms` };
     return { address, failure: tlsReason(error as Error) ?? networkReason(error as Error) };
   }
+}
+
+/** JSON, or the one line of a port that wants other TLS. */
+function problemIn(body: string): { readonly code?: ErrorCode; readonly message?: string } {
+  if (body.startsWith('{')) return JSON.parse(body);
+  const message = /^ERAFT_TLS: (.*)/.exec(body)?.[1];
+  return message === undefined ? {} : { code: 'ERAFT_TLS', message };
 }
 
 async function examine(endpoints: readonly string[], options: GetOptions): Promise<Diagnosis> {

@@ -1,0 +1,28 @@
+// Certificates below an intermediate, as other authorities make them.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { loadTls } from '../../ts/tls/load.js';
+import { storesTest } from '../embed/stores.js';
+
+storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
+  const make = (name: string, issuer: string, ...extensions: string[]): string => {
+    const own = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
+    const signed = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
+    execFileSync('openssl', [...own.split(' '), ...signed, ...extensions.flatMap((each) => ['-addext', each])], {
+      cwd: dir,
+      stdio: 'pipe',
+    });
+    return readFileSync(join(dir, `${name}.crt`), 'utf8');
+  };
+  const ca = make('root', '', 'basicConstraints=CA:true');
+  const loadBelow = (...limits: string[]) => {
+    const intermediate = make('middle', 'root', 'basicConstraints=CA:true', ...limits);
+    const cert = make('eraft-node-1', 'middle', 'subjectAltName=DNS:db.test') + intermediate;
+    return loadTls({ ca, cert, key: join(dir, 'eraft-node-1.key') }, { hasPeers: true });
+  };
+  await loadBelow();
+  await assert.rejects(loadBelow('extendedKeyUsage=serverAuth'), /another use/);
+  await assert.rejects(loadBelow('nameConstraints=permitted;DNS:other.test'), /would refuse/);
+});
