@@ -46,6 +46,7 @@ storesTest('access control is turned on node by node under writes, and holds wit
     stores[i] = await start(i, true);
     assert.equal(await statusAt(endpoints[i]), 401);
     await stores[i].get('n');
+    assert.equal((await stores[i].status()).replicas[i]?.auth, true);
   }
   isWriting = false;
   await writer;

@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { loadTls } from '../../ts/tls/load.js';
+import { eraft } from '../cli/run.js';
 import { storesTest } from '../embed/stores.js';
 
 storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
@@ -25,4 +26,11 @@ storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
   await loadBelow();
   await assert.rejects(loadBelow('extendedKeyUsage=serverAuth'), /another use/);
   await assert.rejects(loadBelow('nameConstraints=permitted;DNS:other.test'), /would refuse/);
+});
+
+storesTest('a renewal drops no host unnoticed', async (_, dir) => {
+  await eraft(['cert', 'init', 'db1,10.0.0.1', '--dir', dir]);
+  const renew = (hosts: string) => eraft(['cert', 'node', '1', hosts, '--force', '--dir', dir]);
+  assert.match((await renew('db1')).stderr, /also for 10.0.0.1/);
+  assert.match((await renew('db1,db,10.0.0.1')).stdout, /^node-1/);
 });

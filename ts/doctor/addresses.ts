@@ -7,6 +7,7 @@ const ADVERTISE = 'Start each node with `--advertise HOST:PORT`: an address of i
 
 export const addresses: Check = function* (patient) {
   const { present, probes } = patient;
+  if (present.length === 0 && probes.some(({ isOfTls }) => isOfTls)) return undefined; // certificates.ts tells
   if (present.length === 0) {
     yield {
       code: 'no-answer',
@@ -20,10 +21,12 @@ export const addresses: Check = function* (patient) {
   }
   yield* ofEndpoints(patient);
   yield* ofAdvertised(patient);
-  const ids = idsOf(present);
-  const links = present.flatMap(({ id: from, peers = [] }) =>
-    peers.filter(({ id }) => ids.includes(id)).map((peer) => ({ from, ...peer })),
-  );
+  const ids = idsOf(present.filter(({ role }) => role !== 'unknown')); // groups.ts tells of a folder that nobody knows
+  const links = present
+    .filter(({ id }) => ids.includes(id))
+    .flatMap(({ id: from, peers = [] }) =>
+      peers.filter(({ id }) => ids.includes(id)).map((peer) => ({ from, ...peer })),
+    );
   const broken = links.filter(({ connected }) => !connected);
   for (const to of new Set(idsOf(broken))) {
     const cut = broken.filter(({ id }) => id === to);
@@ -35,7 +38,9 @@ export const addresses: Check = function* (patient) {
         cut.map(({ from }) => from),
       )} cannot reach it`,
       why: `${cut[0]?.refused ?? cut[0]?.unreachable ?? 'there is no connection'}.`,
-      remedy: `Check the address ${cut[0]?.address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
+      remedy: cut[0]?.refused
+        ? 'The network works, but one node refuses the other. Correct what is named above: its certificate, folder or version.'
+        : `Check the address ${cut[0]?.address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
     };
   }
   const answered = probes.filter(({ status }) => status !== undefined).length;
@@ -45,7 +50,7 @@ export const addresses: Check = function* (patient) {
 };
 
 function* ofEndpoints({ status, probes }: Patient): Generator<Finding> {
-  for (const { address, status: found, failure } of probes) {
+  for (const { address, status: found, failure } of probes.filter(({ isOfTls }) => !isOfTls)) {
     if (found !== undefined && found.clusterId !== '' && found.clusterId !== status.clusterId) {
       yield {
         code: 'other-cluster',
@@ -73,6 +78,7 @@ function* ofAdvertised({ present, probes }: Patient): Generator<Finding> {
   );
   for (const { id, address } of present.filter((node) => node.address !== '')) {
     const probe = probes.find((each) => each.address === address);
+    if (probe?.isOfTls) continue;
     const other = probe?.status?.answeredBy ?? present.find((node) => node.address === address)?.id;
     if (isSpread && LOCAL.test(address)) {
       yield {

@@ -8,7 +8,17 @@ const DAY = 86_400_000;
 const SOON_MS = 21 * DAY;
 const URGENT_MS = 3 * DAY;
 
-export const certificates: Check = function* ({ present, measured }) {
+export const certificates: Check = function* ({ present, measured, probes }) {
+  for (const { address, failure } of probes.filter(({ isOfTls }) => isOfTls)) {
+    yield {
+      code: 'tls-failed',
+      severity: 'critical',
+      what: `${address} answers, but no TLS connection can be made`,
+      why: `${failure}.`,
+      remedy:
+        "If your `--tls-ca` is right, make a certificate with `eraft cert node ID HOST --force`, and replace the node's files.",
+    };
+  }
   const secured = measured.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, leftMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );

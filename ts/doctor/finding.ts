@@ -16,8 +16,8 @@ export interface Finding {
 
 /** What came of asking one address for the status. */
 export type Probe = { readonly address: string } & (
-  | { readonly status: ClusterStatus; readonly failure?: undefined }
-  | { readonly status?: undefined; readonly failure: string }
+  | { readonly status: ClusterStatus; readonly failure?: undefined; readonly isOfTls?: undefined }
+  | { readonly status?: undefined; readonly failure: string; readonly isOfTls?: boolean }
 );
 
 /** What a check looks at. */

@@ -51,7 +51,7 @@ function bringBack(missing: readonly number[]): string {
 
 function noMajority({ nodes, missing }: Standing, isSplit: boolean): Finding {
   const effect = isSplit
-    ? 'nodes and shards cannot be changed. Shards that have a majority of their own go on.'
+    ? 'nodes and shards cannot be changed. Shards that have a majority of their own go on, unless access control is on.'
     : 'nothing can be written, and only stale reads are answered.';
   return {
     code: 'no-majority',
@@ -109,6 +109,16 @@ export const nodes: Check = function* (patient) {
     else if (isTroubled(node, status.clusterId !== '')) yield troubled(node);
     else yield* behind(node, all);
   }
+  const open = present.filter(({ auth, address }) => auth !== true && address !== '');
+  if (open.length > 0 && present.some(({ auth }) => auth)) {
+    yield {
+      code: 'auth-partial',
+      severity: 'critical',
+      what: `anybody may do everything at ${named('node', idsOf(open))}`,
+      why: 'access control is only half turned on, and one node without it opens the whole cluster.',
+      remedy: 'Restart eraft there with `--auth`. Then look for strangers in `eraft user list`.',
+    };
+  }
   if (first.nodes.length < 3) {
     yield {
       code: 'few-voters',
@@ -136,7 +146,8 @@ function away({ id }: ReplicaStatus, { present }: Patient, first: Standing): Fin
   const reason = views.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no answer within a second';
   const isLast =
     first.state === 'exposed' && first.missing.includes(id) && 2 * (first.missing.length + 1) >= first.nodes.length;
-  const replace = ` If it is gone for good, start a new node with \`--join\`, then run \`eraft node replace ${id} NEW\`.`;
+  const certified = present.some(({ tls }) => tls) ? ' and a certificate for the next id (`eraft cert node`)' : '';
+  const replace = ` If it is gone for good, start a new node with \`--join\`${certified}, then run \`eraft node replace ${id} NEW\`.`;
   return {
     code: 'node-away',
     severity: 'warning',
@@ -150,7 +161,8 @@ const REMEDIES: Partial<Record<ReplicaRole, string>> = {
   failed: 'Read its log, and check its disk. Then start it again.',
   unknown: 'Put its own data folder back, or start it with an empty one and `--join`.',
   removed: 'Stop it, and delete its data folder.',
-  blank: 'Start the other nodes, and check the addresses in `--peers`.',
+  blank:
+    'Start the other nodes, and check `--peers`. If it has lost its data, start it with an empty folder and `--join`.',
 };
 
 function isTroubled(node: ReplicaStatus, isFormed: boolean): boolean {

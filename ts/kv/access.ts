@@ -151,6 +151,7 @@ function unknown(credentials: Credentials | undefined): EraftError {
   return new EraftError('ERAFT_UNAUTHENTICATED', `this replica does not accept ${what}`);
 }
 
+const KEY_BYTES_SHOWN = 100;
 const DEEDS = {
   read: 'read these keys',
   write: 'write these keys',
@@ -227,8 +228,11 @@ export class Caller {
     const lacking = needs.find((need) => !this.may(need));
     if (lacking === undefined) return undefined;
     const refusal = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${DEEDS[lacking.right]}`);
-    this.#audit.refused(this.#who, refusal);
-    return refusal;
+    this.#audit.refused(this.#who, refusal); // keys stay out of the log
+    if (!('keys' in lacking && lacking.keys instanceof OneKey)) return refusal;
+    const key = JSON.stringify(Buffer.from(lacking.keys.first.subarray(0, KEY_BYTES_SHOWN)).toString());
+    const beside = needs.length > 1 ? ', so all that was sent with it is refused' : '';
+    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${lacking.right} the key ${key}${beside}`);
   }
 
   /** Bytes of answers. */

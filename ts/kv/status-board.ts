@@ -82,6 +82,7 @@ export class StatusBoard {
       featureLevelMax: highestOf(host.membership.build.levels).number,
       ...problem,
       ...worstOf(this.#o.certificates),
+      ...(this.#o.users.auth && { auth: true }),
       ...this.more(),
       peers: this.#peers(),
     };

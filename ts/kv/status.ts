@@ -39,6 +39,8 @@ export interface ReplicaStatus {
   readonly featureLevelMax: number;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
+  /** Absent without access control. */
+  readonly auth?: true;
   readonly problem?: string;
   readonly peers: readonly PeerStatus[];
   readonly vitals?: Vitals;

@@ -69,6 +69,8 @@ export interface ReplicaStatus {
   readonly redisAddress?: string;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
+  /** Absent without access control. */
+  readonly auth?: true;
   /** Why it does not take part, or what else its operator should know. */
   readonly problem?: string;
   readonly peers?: readonly PeerStatus[];

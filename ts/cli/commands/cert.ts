@@ -64,13 +64,31 @@ async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags,
   const [ca, caKey] = pathsOf(dir, 'ca');
   if (isNew) await save(dir, 'ca', authority);
   for (const each of wanted) {
-    await save(dir, each.file, await issue(authority, { ...each, days }));
     const [cert, key] = pathsOf(dir, each.file);
+    const issued = await issue(authority, { ...each, days });
+    await demandHostsKept(cert, issued);
+    await save(dir, each.file, issued);
     await write(io.stdout, `${each.file}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
   }
   if (isNew)
     await write(io.stdout, `clients: --tls-ca ${ca}\nKeep ${caKey} away from the nodes: it makes certificates.\n`);
   return EXIT.ok;
+}
+
+/** A node takes a renewed certificate at once, and then nobody could connect by the hosts that it lacks. */
+async function demandHostsKept(path: string, { cert }: Issued): Promise<void> {
+  const hostsOf = (pem: string): string[] =>
+    new X509Certificate(pem).subjectAltName?.replaceAll(/DNS:|IP Address:/g, '').split(', ') ?? [];
+  const before = await readFile(path, 'utf8')
+    .then(hostsOf)
+    .catch(() => []);
+  const lost = before.filter((host) => !hostsOf(cert).includes(host));
+  if (lost.length === 0) return;
+  throw new UsageError(
+    `${path} is also for ${lost.join(', ')}`,
+    'clients that dial that would be locked out',
+    'name it too, or delete the file first',
+  );
 }
 
 function pathsOf(dir: string, file: string): [cert: string, key: string] {

@@ -33,7 +33,8 @@ async function probe(address: string, options: GetOptions): Promise<Probe & { re
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
       return { address, failure: error.message, denial: error };
     if ((error as Error).name === 'AbortError') return { address, failure: `no answer within ${options.timeoutMs} ms` };
-    return { address, failure: tlsReason(error as Error) ?? networkReason(error as Error) };
+    const ofTls = tlsReason(error);
+    return { address, failure: ofTls ?? networkReason(error as Error), isOfTls: ofTls !== undefined };
   }
 }
 
