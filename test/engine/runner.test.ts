@@ -105,6 +105,7 @@ test('of all that was written, one snapshot stays, and the commands since the on
 
   const head = await rows.head('stale');
   await rows.dropChunks(0, head.id + 1, 1);
+  await rows.head('linearizable'); // chunks are read from what is applied
   await assert.rejects(
     rows.chunks(head).next(),
     { code: 'ERAFT_SNAPSHOT_LOST' },
