@@ -120,7 +120,10 @@ describe('the page of a store', { timeout: 240_000 }, () => {
             assert.notEqual(await page.frames()[1]?.title(), 'eraft');
           }
           assert.equal(await store.has('count'), false);
-          assert.equal((await page.goto(url.replace('127.0.0.1', 'evil.example')))?.status(), 403);
+          // By a stranger's name the page loads, and gets no data.
+          await page.goto(url.replace('127.0.0.1', 'evil.example'));
+          for (const path of ['/v1/kv/code', '/v1/status'])
+            assert.equal(await page.evaluate(`fetch('${path}').then(({ status }) => status)`), 403);
         },
         { isHostile: true },
       );

@@ -9,7 +9,7 @@ import { decodeReadHead, decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import { isSystemRequest } from '../proto/system-frames.js';
 import { decodeUsersRequest } from '../proto/users.js';
-import { ADMIN, ALL_KEYS, asStale, type Need, needOfKey, OBSERVE, SOME_KEYS } from './access.js';
+import { ADMIN, ALL_KEYS, asStale, type Need, needOfKey, OBSERVE } from './access.js';
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
 const WITHOUT_KEY = kinds('register', 'transact');
@@ -66,5 +66,5 @@ function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
   if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
   // A waiter for a lock names no key, but the secret id of its own request.
   const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
-  return [isOwnTurn ? SOME_KEYS : range];
+  return isOwnTurn ? [] : [range];
 }
