@@ -30,6 +30,7 @@ const BENCHES = [
   'hostile',
   'shards',
   'services',
+  'transactions',
 ];
 
 const USAGE = `usage: node scripts/bootstrap.mjs start|test|build|simulate|fuzz|soak|bench|docs

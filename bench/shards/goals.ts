@@ -5,7 +5,7 @@ export const PARTS = ['load', 'idle', 'death', 'move', 'split', 'restart'] as co
 export type Part = (typeof PARTS)[number];
 
 export interface Goal {
-  readonly part: Part;
+  readonly part: string;
   readonly what: string;
   readonly unit: '×' | ' ms' | ' s' | ' KB' | ' %';
   /** Good enough, and what is to be reached. */
@@ -14,7 +14,7 @@ export interface Goal {
   readonly isBetter: 'more' | 'less';
 }
 
-const goal = (part: Part, what: string, unit: Goal['unit'], floor: number, aim: number): Goal => {
+export const goal = (part: string, what: string, unit: Goal['unit'], floor: number, aim: number): Goal => {
   return { part, what, unit, floor, aim, isBetter: aim > floor ? 'more' : 'less' };
 };
 

@@ -1,0 +1,132 @@
+// The same calls within a shard and across shards, in turns, on three shards that three different nodes lead.
+import { seededRandom } from '../../ts/base/random.js';
+import { Client } from '../../ts/client/client.js';
+import type { CommonOptions } from '../lib/command.js';
+import { BenchError } from '../lib/errors.js';
+import { cpuMicrosOf } from '../lib/processes.js';
+import { figure } from '../lib/report.js';
+import { measureInTurns, median } from '../lib/rounds.js';
+import { goal, type Row } from '../shards/goals.js';
+import { NODES, PATIENCE_MS, type ShardedStore } from '../shards/store.js';
+
+export interface CallOptions extends CommonOptions {
+  readonly callers: number;
+}
+
+const VALUE = 'v'.repeat(256);
+const KEYS = 100_000;
+const ACCOUNTS = 10;
+const RIVALS = 8;
+const WARM_UP_SECONDS = 0.5;
+
+/** How many shards lie between two keys of a call. */
+type Step = 0 | 1;
+/** @param n - counts all calls */
+type Call = (step: Step, n: number, caller: number) => Promise<unknown>;
+
+interface Figures {
+  readonly rate: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  /** Processor time of the nodes, for each call. */
+  readonly micros: number;
+}
+
+function keyIn(shard: number, name: string): string {
+  return `${shard % NODES.length}/${name}`;
+}
+
+/** One shard for each node to lead. */
+export async function spread({ client: { cluster } }: ShardedStore): Promise<void> {
+  for (let shard = 1; shard < NODES.length; shard++) await cluster.split(keyIn(shard, ''));
+  for (const [i, { id }] of (await cluster.shards()).shards.entries()) await cluster.lead(i + 1, { shard: id });
+}
+
+export async function latency(store: ShardedStore, options: CallOptions): Promise<Row> {
+  const found = await compare(store, options, 1, twoPuts(store));
+  return { ...goal('latency', 'transaction: p50, two shards / one', '×', 3, 2), ...ratioOf(found, 'p50Ms', ' ms') };
+}
+
+export async function throughput(store: ShardedStore, options: CallOptions): Promise<Row> {
+  const found = await compare(store, options, options.callers, twoPuts(store));
+  const what = `${options.callers} callers: transactions, two shards / one`;
+  return { ...goal('throughput', what, '×', 0.25, 0.4), ...ratioOf(found, 'rate', '/s') };
+}
+
+export async function getMany(store: ShardedStore, options: CallOptions): Promise<Row> {
+  const { client } = store;
+  const keysOf = (step: Step, n: number): string[] => NODES.map((i) => keyIn(n + i * step, `read/${i}`));
+  await Promise.all(NODES.flatMap((n) => keysOf(0, n)).map((key) => client.put(key, VALUE)));
+  const found = await compare(store, options, 1, (step, n) => client.getMany(keysOf(step, n)));
+  return { ...goal('getMany', 'three keys: p50, three shards / one', '×', 2.5, 2), ...ratioOf(found, 'p50Ms', ' ms') };
+}
+
+/** Transfers between few accounts, by clients with one call at a time. */
+export async function contended(store: ShardedStore, options: CallOptions): Promise<string> {
+  const connect = (): Promise<Client> => Client.connect(store.cluster.endpoints, { timeoutMs: PATIENCE_MS });
+  const clients = await Promise.all(Array.from({ length: RIVALS }, connect));
+  const random = seededRandom(1);
+  try {
+    const found = await compare(store, options, RIVALS, async (step, _, caller) => {
+      const from = Math.floor(random() * ACCOUNTS);
+      const to = (from + 1 + Math.floor(random() * (ACCOUNTS - 1))) % ACCOUNTS;
+      await clients[caller]?.transact([
+        { increment: keyIn(from * step, `account/${from}`), by: -1 },
+        { increment: keyIn(to * step, `account/${to}`), by: 1 },
+      ]);
+    });
+    const { value, from } = ratioOf(found, 'rate', '/s');
+    const p99 = `p99 ${figure(found.across.p99Ms)} and ${figure(found.within.p99Ms)} ms`;
+    return `${RIVALS} clients, transfers between ${ACCOUNTS} accounts, three shards / one: ${figure(value)}× (${from}; ${p99})`;
+  } finally {
+    await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
+  }
+}
+
+/** Without conflicts. All shards have the same share, whatever the step. */
+function twoPuts({ client }: ShardedStore): Call {
+  return (step, n) =>
+    client.transact([
+      { put: keyIn(n, `a/${n % KEYS}`), value: VALUE },
+      { put: keyIn(n + step, `b/${n % KEYS}`), value: VALUE },
+    ]);
+}
+
+type Compared = Readonly<Record<'within' | 'across', Figures>>;
+
+function ratioOf({ within, across }: Compared, name: keyof Figures, unit: string): Pick<Row, 'value' | 'from'> {
+  const both = (of: keyof Figures): string => `${figure(across[of])} and ${figure(within[of])}`;
+  return { value: across[name] / within[name], from: `${both(name)}${unit}; nodes ${both('micros')} µs a call` };
+}
+
+async function compare(
+  { cluster }: ShardedStore,
+  options: CallOptions,
+  callers: number,
+  call: Call,
+): Promise<Compared> {
+  let made = 0;
+  const measure = async (step: Step, seconds: number): Promise<Figures> => {
+    const [started, before] = [performance.now(), cpuMicrosOf(cluster.pids)];
+    const took: number[] = [];
+    const keepCalling = async (caller: number): Promise<void> => {
+      for (let at = performance.now(); at < started + seconds * 1_000; at = performance.now()) {
+        await call(step, made++, caller);
+        took.push(performance.now() - at);
+      }
+    };
+    await Promise.all(Array.from({ length: callers }, (_, caller) => keepCalling(caller)));
+    const rate = (took.length * 1_000) / (performance.now() - started);
+    const micros = (cpuMicrosOf(cluster.pids) - before) / took.length;
+    took.sort((a, b) => a - b);
+    return { rate, micros, p50Ms: median(took), p99Ms: took[Math.floor(took.length * 0.99)] ?? 0 };
+  };
+  for (const step of [0, 1] as const) await measure(step, WARM_UP_SECONDS);
+  const systems = [
+    { name: 'within', measure: () => measure(0, options.seconds) },
+    { name: 'across', measure: () => measure(1, options.seconds) },
+  ];
+  const { within, across } = await measureInTurns(systems, options.rounds);
+  if (within === undefined || across === undefined) throw new BenchError('nothing was measured');
+  return { within: within.median, across: across.median };
+}
