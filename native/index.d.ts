@@ -100,6 +100,8 @@ export declare class Engine {
   close(): Promise<void>
   /** Which keys the group has; null: it has no state here. Allocates. */
   place(group: number): EnginePlace | null
+  /** What the group has lent and borrowed, as applied. Allocates. */
+  loans(group: number): Array<EngineLoan>
   /** Groups that splits have made since the opening, each told once. Allocates. */
   births(): Array<EngineBirth>
   /** Has a split that `place` may have shown made a group that `births` has not told yet? */
@@ -369,6 +371,17 @@ export interface EngineIdentity {
   blank: boolean
   /** 32 hexadecimal digits, others at each opening: the id of a cluster that begins now, under this replica. */
   drawn: string
+}
+
+/** Keys that a group has lent or borrowed. */
+export interface EngineLoan {
+  name: Uint8Array
+  /** The group that has borrowed them. */
+  home: number
+  /** The least of them, as far as this group knows them. */
+  first: Uint8Array
+  /** The greatest. */
+  last: Uint8Array
 }
 
 /** How `Engine.open` opens. Sizes in bytes. Every field is explicit: defaults are in ts/storage/options.ts. */

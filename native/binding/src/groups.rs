@@ -1,7 +1,7 @@
 //! `Engine`: groups come and go.
 
 use eraft_core::engine::ErrorCode;
-use eraft_core::store::{Birth, Scope};
+use eraft_core::store::{Birth, OpenLoan, Scope};
 use napi::Result;
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
@@ -64,6 +64,30 @@ impl From<(Scope, u64)> for EnginePlace {
     }
 }
 
+/// Keys that a group has lent or borrowed.
+#[napi(object)]
+pub struct EngineLoan {
+    pub name: Uint8Array,
+    /// The group that has borrowed them.
+    pub home: u32,
+    /// The least of them, as far as this group knows them.
+    pub first: Uint8Array,
+    /// The greatest.
+    pub last: Uint8Array,
+}
+
+impl From<OpenLoan> for EngineLoan {
+    fn from(loan: OpenLoan) -> EngineLoan {
+        let [first, last] = loan.edges.map(Uint8Array::new);
+        EngineLoan {
+            name: Uint8Array::new(loan.name.to_vec()),
+            home: loan.home,
+            first,
+            last,
+        }
+    }
+}
+
 /// A replica that was removed from this node.
 #[napi(object)]
 pub struct EngineRemoved {
@@ -79,6 +103,13 @@ impl Engine {
     pub fn place(&self, group: u32) -> Result<Option<EnginePlace>, ErrorCode> {
         let place = self.attachment.place(group).map_err(to_js)?;
         Ok(place.map(EnginePlace::from))
+    }
+
+    /// What the group has lent and borrowed, as applied. Allocates.
+    #[napi(catch_unwind)]
+    pub fn loans(&self, group: u32) -> Result<Vec<EngineLoan>, ErrorCode> {
+        let loans = self.attachment.loans(group).map_err(to_js)?;
+        Ok(loans.into_iter().map(EngineLoan::from).collect())
     }
 
     /// Groups that splits have made since the opening, each told once. Allocates.

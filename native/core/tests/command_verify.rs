@@ -227,7 +227,7 @@ fn walk(bytes: &[u8]) -> Result<(), TestCaseError> {
             );
             operations |= !part.is_condition();
         }
-        prop_assert!(matches!(command.kind, 1..=kind::USERS | kind::JOURNAL));
+        prop_assert!(matches!(command.kind, 1..=kind::USERS | kind::JOURNAL..=kind::FORGET));
         prop_assert!(
             command.key.len() <= limits::KEY_BYTES_MAX + 1
                 && command.value.len() <= limits::VALUE_BYTES_MAX

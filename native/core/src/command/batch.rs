@@ -4,7 +4,7 @@ use super::error::malformed;
 use super::header::{Header, Parts, check_command, check_lengths, check_part, is_condition};
 use super::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, SESSION_WINDOW};
 use super::root::root;
-use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, kind};
+use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 use crate::generated::command::eraft::command as fbs;
 
 /// What a batch may hold besides its headers and its data. More would be fields that this version does not know.
@@ -34,6 +34,8 @@ pub struct BatchView<'a> {
     pub register: bool,
     /// It is about the cluster's own rows.
     pub system: bool,
+    /// Its keys may be those of other groups.
+    pub wide: bool,
     headers: &'a [[u8; COMMAND_HEADER_BYTES]],
     data: &'a [u8],
 }
@@ -143,6 +145,9 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         plain: true,
         register: false,
         system: table.system(),
+        wide: headers
+            .first()
+            .is_some_and(|first| Header::read(first).flags & flag::WIDE != 0),
         headers,
         data,
     };
@@ -170,6 +175,19 @@ fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
     Ok(())
 }
 
+/// May this command stand in this batch?
+fn check_company(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
+    let is_alone = || batch.headers.len() == 1 && batch.session == 0 && !batch.system;
+    match header.kind {
+        _ if batch.wide != (header.flags & flag::WIDE != 0) || (batch.wide && batch.system) => {
+            malformed("wide commands among others")
+        }
+        kind::USERS if !batch.system => malformed("users among the keys of clients"),
+        kind::LEND..=kind::FORGET if !is_alone() => malformed("a step of a loan that is not alone"),
+        _ => Ok(()),
+    }
+}
+
 fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("a batch without commands");
@@ -189,13 +207,11 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
             check_part(&header, &mut parts)?;
             continue;
         }
-        if header.kind == kind::USERS && !batch.system {
-            return malformed("users among the keys of clients");
-        }
+        check_company(&header, batch)?;
         ranges += usize::from(header.kind == kind::DELETE_RANGE);
         batch.count += 1;
-        batch.plain &=
-            matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER) && header.flags == 0;
+        batch.plain &= matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
+            && header.flags & flag::PREVIOUS == 0;
         batch.register |= header.kind == kind::REGISTER;
         check_command(&header, &mut parts)?;
     }

@@ -46,7 +46,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
-        kind::REDIS => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
+        kind::REDIS | kind::LEND..=kind::FORGET => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
     if header.key_length > key_max {
@@ -70,9 +70,11 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
 /// A command of the batch itself.
 pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
     let flags = match header.kind {
-        kind::PUT | kind::DELETE => flag::PREVIOUS,
+        kind::PUT | kind::DELETE => flag::PREVIOUS | flag::WIDE,
+        kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::WIDE,
+        kind::LEND => flag::WAITING,
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
-        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::FENCED,
+        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::FENCED | flag::WIDE,
         _ => 0,
     };
     if header.flags & !flags != 0 {
@@ -113,6 +115,11 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
         kind::EXPIRE => demand_nothing(header, false, true),
         kind::KEEP => demand_key(header).and(demand_nothing(header, false, true)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),
+        kind::LEND..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
+            malformed("a number that cannot be")
+        }
+        kind::LEND | kind::RETURN => demand_key(header),
+        kind::BORROW | kind::RELEASE | kind::FORGET if header.key_length == 0 => Ok(()),
         _ => malformed("an unknown kind of command"),
     }
 }

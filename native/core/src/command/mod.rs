@@ -47,9 +47,14 @@ pub mod kind {
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
     pub const ABSENT: u8 = 19;
-    pub const JOURNAL: u8 = 32;
     pub const USES: u8 = 20;
     pub const UNCHANGED: u8 = 21;
+    pub const JOURNAL: u8 = 32;
+    pub const LEND: u8 = 33;
+    pub const BORROW: u8 = 34;
+    pub const RELEASE: u8 = 35;
+    pub const RETURN: u8 = 36;
+    pub const FORGET: u8 = 37;
 }
 
 /// The bits of `CommandHeader.flags`.
@@ -64,6 +69,10 @@ pub mod flag {
     pub const IF_UNCHANGED: u8 = 8;
     /// The value begins with the prefixes of the keys that may be reached (redis).
     pub const FENCED: u8 = 16;
+    /// Its keys may be those of other groups. All commands of a batch have it, or none.
+    pub const WIDE: u8 = 32;
+    /// For the leader alone: how it waits for keys that are taken (lend).
+    pub const WAITING: u8 = 1 | 2;
 }
 
 /// Bytes of a `CommandHeader`.

@@ -7,12 +7,15 @@ use super::root::root;
 use crate::generated::command::eraft::command as fbs;
 
 const NO_VALUES: u8 = 1;
+const LINEARIZABLE: u8 = 0;
 
 /// Point reads of one client.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest<'a> {
     /// Existence and revision only.
     pub no_values: bool,
+    /// It must not miss a write up to this revision.
+    pub needs: u64,
     /// Of the cluster's own rows.
     pub system: bool,
     lengths: &'a [[u8; 4]],
@@ -49,6 +52,8 @@ pub struct ScanPlan<'a> {
     pub page_bytes: usize,
     /// 0: the present. 1: open a pinned view. Else: the id of one.
     pub snapshot: u64,
+    /// It must not miss a write up to this revision.
+    pub needs: u64,
     /// Of the cluster's own rows.
     pub system: bool,
 }
@@ -88,6 +93,13 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ChangePlan<'_>, BatchError> {
     })
 }
 
+fn needs(consistency: u8, min_revision: u64) -> u64 {
+    match consistency {
+        LINEARIZABLE => u64::MAX,
+        _ => min_revision,
+    }
+}
+
 /// Verifies a `ReadBatch`.
 pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     let table = root::<fbs::ReadBatch>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ReadBatch")?;
@@ -119,6 +131,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
+        needs: needs(table.consistency(), table.min_revision()),
         system: table.system(),
         lengths,
         data,
@@ -136,6 +149,7 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ScanPlan<'_>, BatchError> {
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,
         snapshot: table.snapshot(),
+        needs: needs(table.consistency(), table.min_revision()),
         system: table.system(),
     };
     // The successor of the longest key is one byte longer than it.

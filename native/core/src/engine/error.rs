@@ -12,6 +12,7 @@ pub enum ErrorCode {
     Closed = 12,
     NotHere = 13,
     HistoryLost = 14,
+    KeyLent = 19,
     KeyEmpty = 20,
     KeyTooLarge = 21,
     ValueTooLarge = 22,
@@ -32,13 +33,14 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
-    pub const ALL: [ErrorCode; 23] = [
+    pub const ALL: [ErrorCode; 24] = [
         ErrorCode::Overloaded,
         ErrorCode::DiskFull,
         ErrorCode::SnapshotLost,
         ErrorCode::Closed,
         ErrorCode::NotHere,
         ErrorCode::HistoryLost,
+        ErrorCode::KeyLent,
         ErrorCode::KeyEmpty,
         ErrorCode::KeyTooLarge,
         ErrorCode::ValueTooLarge,
@@ -80,6 +82,7 @@ impl ErrorCode {
             ErrorCode::Closed => "ERAFT_CLOSED",
             ErrorCode::NotHere => "ERAFT_NOT_HERE",
             ErrorCode::HistoryLost => "ERAFT_HISTORY_LOST",
+            ErrorCode::KeyLent => "ERAFT_KEY_LENT",
             ErrorCode::KeyEmpty => "ERAFT_KEY_EMPTY",
             ErrorCode::KeyTooLarge => "ERAFT_KEY_TOO_LARGE",
             ErrorCode::ValueTooLarge => "ERAFT_VALUE_TOO_LARGE",

@@ -20,6 +20,7 @@ extern crate alloc;
 ///       19 absent, then operations of the kinds 1 to 4.
 /// flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
 ///        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed, bit 4 = fenced (redis).
+///        bit 5 = wide: its keys may be of any group (kinds 1 to 4, 6, 8, 14; all commands of a batch or none).
 /// parts: how many part headers follow, of transact (at least 1) and redis; 0 elsewhere.
 /// number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
 ///         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
@@ -39,6 +40,7 @@ extern crate alloc;
 ///        read, and written.
 /// users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
 ///        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
+/// 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Loans".
 // struct CommandHeader, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -343,7 +345,8 @@ impl<'a> CommandHeader {
 ///         0 no such key or holder. lock, renew: the token, 0 = not held.
 /// keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
 /// | group u32 | cluster, 16 bytes | the key behind the group's last … |.
-/// redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, or 2 (undone) with the reason.
+/// redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, 2 (undone) with the reason,
+/// or 3 (undone) with a key that is elsewhere, and has to be named as a part.
 // struct CommandResult, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -1240,9 +1243,10 @@ pub enum ResultBatchOffset {}
 /// status: 0 applied (now or by an earlier copy), 1 session unknown or expired, 2 sequence gap (nothing applied; send
 /// the missing ones first), 3 a duplicate whose results are forgotten: acknowledged, or larger than
 /// LIMITS.sessionResultBytesMax, 4 the session belongs to somebody else: the secret is not that of its registration (nothing applied),
-/// 5 not here: another group has some of the keys (nothing applied, and the session's next sequence is still the same).
-/// Command i of the batch has the revision first_revision + i; 0 with status 1, 2, 4, 5 and acknowledged duplicates. `results`
-/// is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 5.
+/// 5 not here: another group has some of the keys (nothing applied, and the session's next sequence is still the same),
+/// 6 held up: some of the keys are lent to another group (the same; send it again).
+/// Command i of the batch has the revision first_revision + i; 0 with status 1, 2, 4 to 6 and acknowledged duplicates. `results`
+/// is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 6.
 /// last_sequence: the session's last applied sequence after this batch; 0 without a session, and with status 1 and 4.
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,

@@ -42,7 +42,10 @@ impl Request<'_> {
     /// For WATCH: it differs when the key was written or got another end.
     pub(crate) fn stamp(&mut self, key: &[u8]) -> Done<Vec<u8>> {
         let entry = self.keys.get(key)?;
-        let numbers = entry.map_or([0; 2], |entry| [entry.revision, entry.expires.unwrap_or(0)]);
+        let end = |expires| self.keys.owners_time(key, expires);
+        let numbers = entry.map_or([0; 2], |entry| {
+            [entry.revision, entry.expires.map_or(0, end)]
+        });
         Ok(numbers.map(u64::to_le_bytes).concat())
     }
 

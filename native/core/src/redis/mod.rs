@@ -66,6 +66,10 @@ fn refuse<T>(why: impl std::fmt::Display) -> Done<T> {
 pub(crate) trait Keys {
     /// Log time.
     fn now(&self) -> u64;
+    /// A log time as the shard of `key` counts it: the same, wherever the request runs.
+    fn owners_time(&self, _key: &[u8], time: u64) -> u64 {
+        time
+    }
     fn get(&mut self, key: &[u8]) -> Done<Option<Entry>>;
     /// All keys that begin so, in order.
     fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>>;

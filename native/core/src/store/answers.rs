@@ -16,6 +16,8 @@ pub(super) const STATUS_FORGOTTEN: u8 = 3;
 pub(super) const STATUS_FOREIGN: u8 = 4;
 /// Of keys that another group has, or of the cluster's own rows where there are none, or the other way round.
 pub(super) const STATUS_NOT_HERE: u8 = 5;
+/// Of keys that are lent at the moment, or not borrowed.
+pub(super) const STATUS_HELD_UP: u8 = 6;
 
 impl<'a> Burst<'a> {
     pub(super) fn refuse(

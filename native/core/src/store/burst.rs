@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::answers::{
-    STATUS_APPLIED, STATUS_FOREIGN, STATUS_FORGOTTEN, STATUS_GAP, STATUS_NOT_HERE, STATUS_UNKNOWN,
+    STATUS_APPLIED, STATUS_FOREIGN, STATUS_FORGOTTEN, STATUS_GAP, STATUS_HELD_UP, STATUS_NOT_HERE,
+    STATUS_UNKNOWN,
 };
 use super::database::Database;
 use super::drafts::Verdict;
@@ -45,8 +46,11 @@ pub(super) struct Burst<'a> {
     pub(super) work: Work,
     /// Position in the overlay where the record began.
     pub(super) record_from: usize,
+    /// And where the borrowed entries of a wide command begin.
+    pub(super) guests_from: usize,
     /// The record's log time.
     pub(super) time: u64,
+    pub(super) term: u64,
     /// Bytes that the record has given to the history.
     pub(super) recorded: usize,
     /// Room for a key as RocksDB has it.
@@ -61,7 +65,9 @@ impl<'a> Burst<'a> {
             rows: Rows::default(),
             work: Work::default(),
             record_from: 0,
+            guests_from: usize::MAX,
             time: 0,
+            term: 0,
             recorded: 0,
             key: Vec::new(),
         }
@@ -93,6 +99,7 @@ impl<'a> Burst<'a> {
             .time
             .min(NUMBER_MAX as u64)
             .max(self.open.applied.time);
+        self.term = header.term;
         self.recorded = 0;
         self.open.history.age(self.time);
         self.work.begin_record();
@@ -211,11 +218,16 @@ impl<'a> Burst<'a> {
         revision: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let place = self.context.place;
-        let is_here = || place.is_meant(batch);
+        let (place, loans, term) = (self.context.place, &self.open.loans, self.term);
+        let obstacle = || match place.is_meant(batch) {
+            true => loans
+                .holds_up(batch, &place.scope, term)
+                .then_some(STATUS_HELD_UP),
+            false => Some(STATUS_NOT_HERE),
+        };
         if batch.session == 0 {
-            if !is_here() {
-                self.refuse(out, batch, STATUS_NOT_HERE, 0);
+            if let Some(status) = obstacle() {
+                self.refuse(out, batch, status, 0);
                 return Ok(());
             }
             if batch.register {
@@ -232,11 +244,11 @@ impl<'a> Burst<'a> {
         let (verdict, last_sequence) =
             self.open
                 .drafts
-                .admit(self.context.sessions, batch, revision, is_here);
+                .admit(self.context.sessions, batch, revision, obstacle);
         match verdict {
             Verdict::Unknown => self.refuse(out, batch, STATUS_UNKNOWN, 0),
             Verdict::Foreign => self.refuse(out, batch, STATUS_FOREIGN, 0),
-            Verdict::NotHere => self.refuse(out, batch, STATUS_NOT_HERE, last_sequence),
+            Verdict::Refused(status) => self.refuse(out, batch, status, last_sequence),
             Verdict::Gap => self.refuse(out, batch, STATUS_GAP, last_sequence),
             Verdict::Forgotten => self.refuse(out, batch, STATUS_FORGOTTEN, last_sequence),
             Verdict::Apply => {

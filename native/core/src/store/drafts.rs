@@ -35,8 +35,8 @@ pub(super) enum Verdict {
     Foreign,
     /// An earlier batch is missing.
     Gap,
-    /// It would be the next one, but another group has its keys: it takes no number.
-    NotHere,
+    /// It would be the next one, but its keys are elsewhere: it takes no number, and is answered with this status.
+    Refused(u8),
     /// The next one. Tell `applied` what came of it.
     Apply,
     /// Applied before; its results can be given again.
@@ -220,13 +220,13 @@ impl Drafts {
     // Checked: tests/store_sessions.rs; test/server/idempotency.test.ts.
     /// The verdict on a batch, and the session's last applied sequence after it. Naming a session is using it.
     ///
-    /// `is_here` is asked last: what was applied before its keys have left is answered as applied.
+    /// `obstacle` is asked last: what was applied before its keys have left is answered as applied.
     pub(super) fn admit(
         &mut self,
         table: &SessionTable,
         batch: &BatchView<'_>,
         first_revision: u64,
-        is_here: impl FnOnce() -> bool,
+        obstacle: impl FnOnce() -> Option<u8>,
     ) -> (Verdict, u64) {
         let draft = match self.draft(table, batch) {
             Ok(draft) => draft,
@@ -244,8 +244,8 @@ impl Drafts {
             })
         } else if batch.sequence > draft.sequence + 1 {
             Verdict::Gap
-        } else if !is_here() {
-            Verdict::NotHere
+        } else if let Some(status) = obstacle() {
+            Verdict::Refused(status)
         } else {
             // The verifier has seen to it that no more than a window of batches stays unacknowledged.
             draft.sequence = batch.sequence;

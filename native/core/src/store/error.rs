@@ -26,6 +26,9 @@ pub enum StoreError {
     /// Another group has these keys, or rows of this kind; or this group has no state here.
     #[error("the keys are in another shard now")]
     NotHere,
+    /// Another group has borrowed some of the keys.
+    #[error("a transaction over several shards holds some of the keys")]
+    Lent,
     /// The pinned view does not exist any more, or never did.
     #[error("the pinned view is gone")]
     SnapshotLost,
@@ -45,6 +48,7 @@ impl StoreError {
             StoreError::SnapshotLost => 10,
             StoreError::NotHere => 13,
             StoreError::HistoryLost => 14,
+            StoreError::Lent => 19,
             StoreError::Request(error) => error.wire(),
             StoreError::Identity => 42,
             StoreError::Damaged { .. } => 43,

@@ -6,7 +6,7 @@ use super::current::Current;
 use super::keys::{NEVER, Stored};
 use super::rows::{NOT_A_NUMBER, OVER_LIMIT, Outcome};
 use crate::command::limits::VALUE_BYTES_MAX;
-use crate::command::{BatchView, Command, NUMBER_MAX, flag, kind, parse_number};
+use crate::command::{BatchView, Command, Commands, NUMBER_MAX, flag, kind, parse_number};
 
 impl Burst<'_> {
     /// Applies a batch. `wanted`: its results go into `self.rows`.
@@ -23,20 +23,36 @@ impl Burst<'_> {
         while let Some(command) = commands.next() {
             self.work.begin_command();
             let written = self.open.overlay.writes().len();
-            match command.kind {
-                kind::KEEP => self.tell_position(),
-                kind::LOCK..=kind::UNLOCK => self.lock(&command, revision)?,
-                kind::TRANSACT => self.transact(&command, &mut commands, revision)?,
-                kind::REDIS => self.redis(&command, &mut commands, revision)?,
-                kind::DELETE_RANGE => self.delete_range(&command, revision)?,
-                _ if command.flags & flag::PREVIOUS != 0 => self.replace(&command, revision)?,
-                _ => {
-                    let outcome = self.operate(&command, revision)?;
-                    self.rows.outcome(outcome);
-                }
+            match batch.wide {
+                true => self.wide(&command, &mut commands, revision)?,
+                false => self.command(&command, &mut commands, revision)?,
             }
             self.record_writes(written)?;
             revision += 1;
+        }
+        Ok(())
+    }
+
+    /// Takes its parts from `parts`.
+    #[inline]
+    pub(super) fn command(
+        &mut self,
+        command: &Command<'_>,
+        parts: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        match command.kind {
+            kind::KEEP => self.tell_position(),
+            kind::LOCK..=kind::UNLOCK => self.lock(command, revision)?,
+            kind::LEND..=kind::FORGET => self.loan(command, revision)?,
+            kind::TRANSACT => self.transact(command, parts, revision)?,
+            kind::REDIS => self.redis(command, parts, revision)?,
+            kind::DELETE_RANGE => self.delete_range(command, revision)?,
+            _ if command.flags & flag::PREVIOUS != 0 => self.replace(command, revision)?,
+            _ => {
+                let outcome = self.operate(command, revision)?;
+                self.rows.outcome(outcome);
+            }
         }
         Ok(())
     }

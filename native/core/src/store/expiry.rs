@@ -16,6 +16,9 @@ use super::history::cause;
 use super::keys::NEVER;
 use super::rows::Outcome;
 
+/// A key does not expire while it is lent: it is looked at again so much later.
+const LENT_MS: u64 = 250;
+
 impl Burst<'_> {
     /// When something expires that has so long to live from this record on; 0: for ever.
     #[inline]
@@ -67,6 +70,17 @@ impl Burst<'_> {
         }
         if let Some(refused) = self.work.refusal() {
             return Ok(refused);
+        }
+        if self.open.loans.is_lent(key) {
+            let timer = self.timer(key)?;
+            let queue = timer
+                .entry(&self.open.timers)
+                .unwrap_or_default()
+                .1
+                .to_vec();
+            self.work.found(queue.len());
+            self.open.timers.put(key, self.time + LENT_MS, &queue);
+            return Ok(Outcome::DONE);
         }
         let queue = self.queue(key, revision)?;
         self.keep_queue(key, &queue);

@@ -52,14 +52,15 @@ impl Front {
         sessions: SessionTable,
     ) -> Front {
         Front {
-            place,
             open: OpenBurst::new(
                 applied,
                 &sessions,
                 Overlay::default(),
                 Emptied::default(),
                 history,
+                place.loans.clone(),
             ),
+            place,
             closed: applied.index,
             sessions,
         }

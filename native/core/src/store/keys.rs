@@ -7,9 +7,10 @@
 //! ```
 //! kind 1, metadata, in space 0 alone: rest `identity`, or, with the group's number u32 BE behind it, `group` (its state: where, and
 //! how far), `installed` (where its log begins) or `removed` (which replicas are gone). kind 2, sessions: rest `h` ‖ id u64 BE (the session), or `r` ‖ id u64 BE ‖ sequence u64 BE (one stored result).
-//! Behind them `users`, a value as those of kind 3; then the group's history: `w` (where it begins and ends), `x` ‖ number u64 BE (a page).
+//! Beside them loans, `b` and `l` (`loans/ledger.rs`); `users`, a value as those of kind 3; then the group's history: `w` (where it begins and ends), `x` ‖ number u64 BE (a page).
 //! kind 3, data: rest is the client's key. kind 4, timers: the same key, and a value of version 1 whose revision is a log time.
 
+use super::loans::{BORROWED, LENT, is_loan_row};
 use super::sessions::is_session;
 use super::{Scope, StoreError};
 use crate::command::limits;
@@ -193,6 +194,7 @@ pub(super) fn check_row(key: &[u8], value: &[u8]) -> bool {
     match key {
         [KIND_SESSION, SESSION_HEAD, id @ ..] => id.len() == 8 && is_session(value),
         [KIND_SESSION, SESSION_RESULT, id @ ..] => id.len() == 16,
+        [KIND_SESSION, BORROWED | LENT, name @ ..] => is_loan_row(name, value),
         [KIND_SESSION, HISTORY_HEAD] => value.len() == HISTORY_HEAD_BYTES,
         [KIND_SESSION, HISTORY_PAGE, number @ ..] => {
             number.len() == 8 && (2..=2 + HISTORY_PAGE_BYTES).contains(&value.len())

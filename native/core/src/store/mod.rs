@@ -6,6 +6,7 @@
 //! │   ├── evaluate, transact, delete_range   what each command does
 //! │   ├── current                            what a key holds by now
 //! │   ├── expiry, locks                      what lasts for a time
+//! │   ├── loans                              transactions over several groups
 //! │   ├── redis                              requests of Redis clients
 //! │   ├── recording                          what goes into the history
 //! │   ├── journal                            numbered values
@@ -65,6 +66,7 @@ mod history;
 mod inspect;
 mod journal;
 mod keys;
+mod loans;
 mod locks;
 mod log_base;
 mod open_burst;
@@ -100,6 +102,7 @@ mod writing;
 pub use error::StoreError;
 pub use export::Export;
 pub use inspect::{StoredGroup, inspect_store};
+pub use loans::OpenLoan;
 pub use log_base::LogBase;
 pub use options::{Compression, MemoryDisk, StoreLimits, StoreOptions};
 pub use place::Scope;

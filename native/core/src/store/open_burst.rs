@@ -3,11 +3,14 @@
 //! It follows from the committed log alone. So results may be given out before it is written, and after a crash the log makes
 //! it anew.
 
+use std::sync::Arc;
+
 use super::Applied;
 use super::drafts::Drafts;
 use super::emptied::Emptied;
 use super::history::{Head, History};
 use super::keys::session_prefix;
+use super::loans::Loans;
 use super::overlay::{self, Overlay};
 use super::representation::Representation;
 use super::rows::Rows;
@@ -20,6 +23,8 @@ pub(super) struct OpenBurst {
     /// When keys are to be looked at again: the revision of each write is that log time.
     pub(super) timers: Overlay,
     pub(super) users: Overlay,
+    /// All of them, and not only those of this burst.
+    pub(super) loans: Arc<Loans>,
     pub(super) history: History,
     pub(super) drafts: Drafts,
     pub(super) emptied: Emptied,
@@ -35,6 +40,7 @@ pub(super) struct OpenBurst {
 pub(super) struct Mark {
     keys: [overlay::Mark; 2],
     users: overlay::Mark,
+    loans: Arc<Loans>,
     history: Head,
     applied: Applied,
     stored_bytes: usize,
@@ -48,11 +54,13 @@ impl OpenBurst {
         overlay: Overlay,
         emptied: Emptied,
         history: History,
+        loans: Arc<Loans>,
     ) -> OpenBurst {
         OpenBurst {
             overlay,
             timers: Overlay::default(),
             users: Overlay::default(),
+            loans,
             history,
             drafts: Drafts::new(table),
             emptied,
@@ -100,6 +108,7 @@ impl OpenBurst {
         Mark {
             keys: self.mark_keys(),
             users: self.users.mark(),
+            loans: self.loans.clone(),
             history: self.history.head(),
             applied: self.applied,
             stored_bytes: self.stored_bytes,
@@ -112,13 +121,14 @@ impl OpenBurst {
         self.emptied.undo();
         self.undo_keys(mark.keys);
         self.users.undo(mark.users);
+        self.loans = mark.loans;
         self.history.undo(mark.history);
         self.applied = mark.applied;
         self.split = None; // whoever finds one in the burst does not begin
         self.stored_bytes = mark.stored_bytes;
     }
 
-    /// Adds history, users and sessions to `batch`; the table takes these over. State, data and timers are left to the caller.
+    /// Adds history, users and sessions to `batch`; the table takes these over. State, loans, data and timers are left to the caller.
     /// `spare`: a clear overlay for the burst that follows, which is what comes back first.
     pub(super) fn close(
         mut self,
@@ -131,7 +141,14 @@ impl OpenBurst {
         self.emptied.close(&mut self.overlay);
         batch.overlay(&session_prefix(home), &self.users);
         self.history.close(home, batch);
-        let next = OpenBurst::new(self.applied, table, spare, self.emptied, self.history);
+        let next = OpenBurst::new(
+            self.applied,
+            table,
+            spare,
+            self.emptied,
+            self.history,
+            self.loans,
+        );
         (next, self.overlay)
     }
 }

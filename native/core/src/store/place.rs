@@ -3,7 +3,10 @@
 //! A split leaves both halves in one space, told apart by their keys. So a group has two spaces: the one of its data, which it may
 //! share, and its home, where its sessions are.
 
+use std::sync::Arc;
+
 use super::keys::{Rows, keyed_rows, session_rows};
+use super::loans::Loans;
 use super::spaces::Space;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{BatchView, Command, kind};
@@ -32,6 +35,11 @@ impl Scope {
 
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
+    }
+
+    /// Is this key of a client one of its own?
+    pub(super) fn serves(&self, key: &[u8]) -> bool {
+        !self.system && self.contains(key)
     }
 
     /// Is the whole range within it? Empty bounds mean the very first and the very last key.
@@ -65,12 +73,14 @@ impl Scope {
 }
 
 /// Whoever reads there holds one, or a clone of its spaces.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Place {
     pub(super) data: Space,
     /// Of the sessions.
     pub(super) home: Space,
     pub(super) scope: Scope,
+    /// Which of its keys are elsewhere for a moment, and which of others are here.
+    pub(super) loans: Arc<Loans>,
     has_all_keys: bool,
 }
 
@@ -81,12 +91,26 @@ impl Place {
             data,
             home,
             scope,
+            loans: Arc::default(),
         }
+    }
+
+    pub(super) fn with(self, loans: impl Into<Arc<Loans>>) -> Arc<Place> {
+        Arc::new(Place {
+            loans: loans.into(),
+            ..self
+        })
     }
 
     /// Is the group the one that this batch is for?
     pub(super) fn is_meant(&self, batch: &BatchView<'_>) -> bool {
-        if batch.system && batch.commands().all(|command| command.kind == kind::USERS) {
+        let is_for_any = |command: Command<'_>| {
+            matches!(
+                command.kind,
+                kind::USERS | kind::BORROW | kind::RELEASE | kind::FORGET
+            )
+        };
+        if batch.wide || batch.commands().all(is_for_any) {
             return true;
         }
         batch.system == self.scope.system

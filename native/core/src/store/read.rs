@@ -83,7 +83,8 @@ impl Store {
     /// The value of one key as it is now, appended to `out`. Memory only, no snapshot.
     pub fn peek(&self, group: u32, key: &[u8], out: &mut Vec<u8>) -> Result<Peek, StoreError> {
         let state = self.published.lock().state(group).cloned();
-        let has_key = |state: &Progress| state.place.has_keys(false, std::iter::once(key));
+        let has_key =
+            |state: &Progress| state.place.scope.serves(key) && !state.place.loans.is_lent(key);
         // The place is held until the value is read.
         let Some(Progress { place, applied, .. }) = state.filter(has_key) else {
             return Ok(Peek::NotInMemory);

@@ -1,7 +1,7 @@
 //! A request of a Redis client as one command: `crate::redis` says what it means, and finds the keys here.
 //!
 //! SAFETY: a request that is ended leaves nothing behind.
-//! Claim:   when it costs too much, or reaches for a key of another group or beyond its fence, no key has changed and no message was sent.
+//! Claim:   when it costs too much, or reaches for a key that is elsewhere or beyond its fence, no key has changed and no message was sent.
 //! Why:     its writes are undone, and messages are held until its end.
 //! Rests:   `Fault::Abort` cannot be caught by a script.
 //! Checked: test/redis/scripts.test.ts
@@ -22,7 +22,7 @@ const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const ELSEWHERE: Fault = Fault::Abort(
-    "CROSSSLOT a script or transaction reaches the keys of one shard alone; nothing was changed. Name its keys, and choose keys with a common prefix",
+    "CROSSSLOT a script or transaction lists the keys of one shard alone; nothing was changed. List them before it, with KEYS or SCAN",
 );
 
 const FORBIDDEN: Fault = Fault::Abort(
@@ -49,6 +49,8 @@ enum Ending {
     Done,
     WatchedKeyChanged,
     Undone,
+    /// Undone, as it has reached for a key that it has not named, and that is elsewhere.
+    KeyMissing,
 }
 
 impl Burst<'_> {
@@ -76,6 +78,7 @@ impl Burst<'_> {
             revision,
             messages: Vec::new(),
             message_cost: MESSAGE_COST + command.key.len(),
+            missing: None,
             failure: None,
         };
         let done = run(
@@ -88,19 +91,31 @@ impl Burst<'_> {
             &watched,
         );
         let BurstKeys {
-            messages, failure, ..
+            messages,
+            missing,
+            failure,
+            ..
         } = keys;
         failure.map_or(Ok(()), Err)?;
         let (ending, bytes) = match done {
             Ok(done) => {
+                let scope = &self.context.place.scope;
+                // Watchers of this group look at its own keys alone.
+                let key = if scope.contains(command.key) {
+                    command.key
+                } else {
+                    scope.start.as_slice().max(&[0])
+                };
                 for message in messages {
-                    self.announce(change::MESSAGE, revision, command.key, &message);
+                    self.announce(change::MESSAGE, revision, key, &message);
                 }
                 done
             }
             Err(why) => {
                 self.open.undo_keys(mark);
-                (Ending::Undone, why.into())
+                missing.map_or((Ending::Undone, why.into()), |key| {
+                    (Ending::KeyMissing, key)
+                })
             }
         };
         self.rows.previous(Some((ending as u64, &bytes)));
@@ -166,6 +181,7 @@ struct BurstKeys<'b, 'a> {
     messages: Vec<Vec<u8>>,
     /// The history repeats the command's key with each.
     message_cost: usize,
+    missing: Option<Vec<u8>>,
     /// Of this replica, and no answer: the record is evaluated again, or not at all.
     failure: Option<StoreError>,
 }
@@ -181,14 +197,12 @@ impl<'a> BurstKeys<'_, 'a> {
         })
     }
 
-    fn demand_here(&self, key: &[u8]) -> Done<()> {
-        self.burst
-            .context
-            .place
-            .scope
-            .contains(key)
-            .then_some(())
-            .ok_or(ELSEWHERE)
+    fn demand_here(&mut self, key: &[u8]) -> Done<()> {
+        if self.burst.reaches(key) {
+            return Ok(());
+        }
+        self.missing = Some(key.to_vec());
+        Err(Fault::Abort(""))
     }
 
     fn caused_by(&mut self, event: Event) {
@@ -199,6 +213,10 @@ impl<'a> BurstKeys<'_, 'a> {
 impl Keys for BurstKeys<'_, '_> {
     fn now(&self) -> u64 {
         self.burst.time
+    }
+
+    fn owners_time(&self, key: &[u8], time: u64) -> u64 {
+        self.burst.owners_time(key, time)
     }
 
     fn get(&mut self, key: &[u8]) -> Done<Option<Entry>> {
@@ -226,8 +244,14 @@ impl Keys for BurstKeys<'_, '_> {
         self.readable.demand(prefix)?;
         let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
         let end = last.map_or(Vec::new(), |at| [&prefix[..at], &[prefix[at] + 1]].concat());
-        if !self.burst.context.place.scope.covers(prefix, &end) {
+        let scope = &self.burst.context.place.scope;
+        if scope.system || !scope.covers(prefix, &end) {
             return Err(ELSEWHERE);
+        }
+        if self.burst.open.loans.may_change_in(prefix, &end, u64::MAX) {
+            return Err(Fault::Abort(
+                "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
+            ));
         }
         if self.burst.work.refusal_of_range().is_some() {
             return Err(Fault::Abort(

@@ -8,12 +8,12 @@
 //! Rests:   nobody evaluates or writes the group's records while it changes over (the engine's exclusion).
 //! Checked: `store_replace.rs`; `snapshot_crash.rs`, which crashes between any two steps.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::database::metadata_of;
 use super::fronts::Front;
 use super::keys::{METADATA, check_row, group_of_note, installed_key, standing};
+use super::loans::Loans;
 use super::place::Place;
 use super::published::Progress;
 use super::representation::Representation;
@@ -85,7 +85,8 @@ impl Store {
             self.write_closed(writing, false)?;
         }
         let Successor { data, home } = successor.clone();
-        let place = Arc::new(Place::new(data, home, scope));
+        let loans = Loans::load(&self.database, home.number())?;
+        let place = Place::new(data, home, scope).with(loans);
         self.write_state(group, &place, applied, note)?;
         let front = Front::load(&self.database, place.clone(), applied)?;
         writing.closed.clear();

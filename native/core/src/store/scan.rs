@@ -78,6 +78,12 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
     if !plan.end.is_empty() && plan.first >= plan.end {
         return Ok((page, false));
     }
+    // A page is of the keys that it passes, and a view that is being pinned of all.
+    let demand_home = |first: &[u8], end: &[u8]| match plan.snapshot {
+        PRESENT if place.loans.may_change_in(first, end, plan.needs) => Err(StoreError::Lent),
+        PIN if place.loans.may_change_in(plan.first, plan.end, plan.needs) => Err(StoreError::Lent),
+        _ => Ok(()),
+    };
     let page_bytes = plan
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
@@ -94,6 +100,10 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
             let value = if plan.keys_only { &[] } else { stored.bytes };
             let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
             if page.count() == plan.limit || !fits {
+                match plan.reverse {
+                    true => demand_home(key, plan.end)?,
+                    false => demand_home(plan.first, key)?,
+                }
                 return Ok((page, true));
             }
             page.push(key, stored.revision, value);
@@ -105,5 +115,6 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
         }
     }
     entries.status()?;
+    demand_home(plan.first, plan.end)?;
     Ok((page, false))
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use super::burst::Burst;
 use super::history::change;
 use super::keys::{METADATA, Rows, installed_key, keyed_rows, state_key};
+use super::loans::Loans;
 use super::log_base::LogBase;
 use super::place::Place;
 use super::published::Published;
@@ -77,6 +78,7 @@ impl Published {
         split: Split,
     ) -> Parted {
         let (rest, off) = place.scope.split(&split.key).expect("it is possible");
+        let (staying, going) = place.loans.split(&off);
         let data = match rest.has_all_keys() {
             true => self.spaces.draw(), // the other group has the old one for itself
             false => place.data.clone(),
@@ -94,10 +96,10 @@ impl Published {
                 applied,
                 conf: split.conf,
             };
-            Off::Made(Arc::new(Place::new(place.data.clone(), home, off)), birth)
+            Off::Made(Place::new(place.data.clone(), home, off).with(going), birth)
         };
         Parted {
-            place: Arc::new(Place::new(data, place.home.clone(), rest)),
+            place: Place::new(data, place.home.clone(), rest).with(staying),
             off,
         }
     }
@@ -117,6 +119,9 @@ pub(super) fn put_state(batch: &mut Representation, group: u32, place: &Place, a
 /// Adds a group that a split makes, and where its log begins.
 pub(super) fn put_birth(batch: &mut Representation, place: &Place, birth: &Birth) {
     put_state(batch, birth.group, place, birth.applied);
+    place
+        .loans
+        .write(&Loans::default(), place.home.number(), batch);
     let conf = (birth.applied.index, birth.conf.clone());
     let note = LogBase::behind(&birth.applied, conf).encode();
     batch.put(&METADATA, &installed_key(birth.group), &note, &[]);

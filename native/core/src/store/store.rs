@@ -28,6 +28,7 @@ use super::database::Database;
 use super::digest::Digested;
 use super::fronts::{Front, Fronts};
 use super::history::History;
+use super::loans::Loans;
 use super::options::StoreLimits;
 use super::place::Place;
 use super::published::{Progress, Published};
@@ -113,7 +114,11 @@ impl Store {
                 let found = || published.spaces.found(number);
                 spaces.entry(number).or_insert_with(found).clone()
             });
-            let (place, applied) = (Arc::new(Place::new(data, home, state.scope)), state.applied);
+            let loans = Loans::load(&database, state.home)?;
+            let (place, applied) = (
+                Place::new(data, home, state.scope).with(loans),
+                state.applied,
+            );
             fronts.insert(group, Front::load(&database, place.clone(), applied)?);
             let progress = Progress {
                 place,

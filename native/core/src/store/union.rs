@@ -83,6 +83,7 @@ impl Store {
         let applied = groups.iter().map(|group| self.applied(*group));
         let applied = applied.reduce(Applied::with).unwrap_or_default();
         for shard in &groups {
+            self.end_loans(*shard)?;
             self.carry_over(*shard, applied.time)?;
         }
         let mut batch = Representation::default();

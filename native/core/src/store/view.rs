@@ -91,9 +91,12 @@ impl ReadView {
         &self.0.place
     }
 
-    /// `NotHere`: another group has some of these keys, or rows of this kind.
+    /// `NotHere`: another group has some of these keys, or rows of this kind. `Lent`: for a moment.
     pub(super) fn check(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
+        let loans = &self.place().loans;
+        let may_change = |key| loans.may_change(key, request.needs);
         match self.place().has_keys(request.system, request.keys()) {
+            true if loans.has_lent() && request.keys().any(may_change) => Err(StoreError::Lent),
             true => Ok(()),
             false => Err(StoreError::NotHere),
         }

@@ -74,10 +74,13 @@ impl Store {
             }
             let mut open = std::mem::take(&mut front.open);
             let (before, applied) = (front.place.clone(), open.applied);
+            if !Arc::ptr_eq(&open.loans, &before.loans) {
+                front.place = Place::clone(&before).with(open.loans.clone());
+            }
             let off = open.split.take().map(|split| {
                 let mut published = self.published.lock();
-                let Parted { place, off } = published.part(group, &before, applied, split);
-                front.place = place;
+                let Parted { place, off } = published.part(group, &front.place, applied, split);
+                (open.loans, front.place) = (place.loans.clone(), place);
                 off
             });
             put_state(&mut writing.batch, group, &front.place, applied);
@@ -109,6 +112,10 @@ impl Store {
                 .history
                 .close(place.home.number(), &mut writing.batch);
         }
+        closed
+            .place
+            .loans
+            .write(&before.loans, before.home.number(), &mut writing.batch);
         let prefix = data_prefix(before.data.number());
         writing.batch.overlay(&prefix, &overlay);
         let prefix = timer_prefix(before.data.number());

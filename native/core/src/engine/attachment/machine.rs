@@ -8,7 +8,7 @@ use super::super::queues::Answer;
 use super::super::reads::Request;
 use super::super::{apply, births};
 use super::Attachment;
-use crate::store::{Birth, Peek, Scope, StoreError};
+use crate::store::{Birth, OpenLoan, Peek, Scope, StoreError};
 
 /// What `read` did.
 #[derive(Debug, PartialEq, Eq)]
@@ -159,6 +159,11 @@ impl Attachment {
             core.reading.ask(request, tag, &self.queues);
             Ok(())
         })
+    }
+
+    /// See `Store::loans`.
+    pub fn loans(&self, group: u32) -> Result<Vec<OpenLoan>, EngineError> {
+        self.with(|core| Ok(core.store.loans(group)))
     }
 
     /// See `Store::due_at`.

@@ -1,0 +1,159 @@
+//! Which batches loans hold up, and which they make possible.
+//!
+//! A wide command is evaluated by the same code as any other. The entries that it borrows are laid into the overlay before it. Afterwards
+//! the overlay is set back, and each of its writes goes where it belongs: into the overlay again, or to a loan.
+
+use std::sync::Arc;
+
+use super::Loans;
+use super::parcel::{Item, State, items};
+use crate::command::{BatchView, Command, Commands, flag, kind};
+use crate::store::burst::Burst;
+use crate::store::rows::{Outcome, TOO_MUCH_WORK};
+use crate::store::{Scope, StoreError};
+
+/// Each append of a byte changes a whole value. Of a command that changes more than this, the last write of each key is kept.
+const CHANGES_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+impl Loans {
+    /// Does the batch name a key that is elsewhere at the moment: lent, or not borrowed?
+    pub(in crate::store) fn holds_up(
+        &self,
+        batch: &BatchView<'_>,
+        scope: &Scope,
+        term: u64,
+    ) -> bool {
+        if !batch.wide && !self.has_lent() {
+            return false;
+        }
+        batch.commands().any(
+            |Command {
+                 kind, key, value, ..
+             }| match kind {
+                kind::DELETE_RANGE => self.may_change_in(key, value, u64::MAX),
+                kind::JOURNAL => self.may_change_in(key, &[key, &[u8::MAX]].concat(), u64::MAX),
+                kind::EXPIRE | kind::KEEP | kind::LEND..=kind::FORGET => false,
+                _ if key.is_empty() => false,
+                _ if scope.serves(key) => self.is_lent(key),
+                _ => self.guest(key, term).is_none(),
+            },
+        )
+    }
+}
+
+impl Burst<'_> {
+    /// Takes the parts of `command` from `parts`.
+    pub(in crate::store) fn wide(
+        &mut self,
+        command: &Command<'_>,
+        parts: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let mark = self.open.mark_keys();
+        self.guests_from = self.open.overlay.writes().len();
+        let mut named = std::iter::once(*command).chain(parts.clone().take(command.parts.into()));
+        let refusal = named.find_map(|part| self.lay_out(&part));
+        let from = self.open.overlay.writes().len();
+        match refusal {
+            None => self.command(command, parts, revision)?,
+            Some(refused) => {
+                parts.take(command.parts.into()).for_each(drop);
+                self.rows.outcome(refused);
+            }
+        }
+        let changes = self.changes_from(from);
+        self.open.undo_keys(mark);
+        self.guests_from = usize::MAX;
+        self.work.found(changes.len());
+        items(&changes).for_each(|item| self.deliver(item));
+        match self.context.mode.no_slowdown {
+            true => self.work.check_inline(),
+            false => Ok(()),
+        }
+    }
+
+    /// May the command under way look at this key?
+    pub(in crate::store) fn reaches(&mut self, key: &[u8]) -> bool {
+        match self.context.place.scope.serves(key) {
+            true => !self.open.loans.is_lent(key),
+            false => self
+                .open
+                .overlay
+                .find(key)
+                .is_some_and(|at| at >= self.guests_from),
+        }
+    }
+
+    /// A log time of this group, as the owner of `key` counts it.
+    pub(in crate::store) fn owners_time(&self, key: &[u8], time: u64) -> u64 {
+        let guest = self.open.loans.guest(key, self.term);
+        guest.map_or(time, |(_, loan, _)| {
+            time.saturating_sub(self.time).saturating_add(loan.time)
+        })
+    }
+
+    /// Lays the entry into the overlay, if it is borrowed and needed. Some: the command is refused.
+    fn lay_out(&mut self, part: &Command<'_>) -> Option<Outcome> {
+        let is_blind =
+            matches!(part.kind, kind::PUT | kind::DELETE) && part.flags & flag::PREVIOUS == 0;
+        if is_blind || part.key.is_empty() || self.reaches(part.key) {
+            return None;
+        }
+        let loans = self.open.loans.clone();
+        let guest = loans.guest(part.key, self.term);
+        let Some((_, loan, item)) = guest.filter(|(.., item)| item.state != State::Unseen) else {
+            return Some(Outcome::refused(TOO_MUCH_WORK)); // others have needed so many entries that it was lent without its own
+        };
+        if let Some(refused) = self.work.refusal() {
+            return Some(refused);
+        }
+        self.work.found(item.entry.bytes.len());
+        self.write_item(item.shifted(loan.time, self.time));
+        None
+    }
+
+    /// The writes of the overlay from this position on, as items.
+    fn changes_from(&mut self, from: usize) -> Vec<u8> {
+        let overlay = &self.open.overlay;
+        let mut changes: Vec<_> = overlay.writes()[from..]
+            .iter()
+            .map(|write| {
+                let mut item = Item::of(overlay.key(write), overlay.left_by(write));
+                (item.cause, item.entry.revision) = (write.cause, write.revision);
+                if write.is_touch {
+                    item.state = State::Touched;
+                }
+                item
+            })
+            .collect();
+        if changes.iter().map(Item::bytes).sum::<usize>() > CHANGES_BYTES_MAX {
+            changes.sort_by_key(|item| item.key);
+            changes.dedup_by(|later, kept| {
+                let is_same = later.key == kept.key;
+                match later.state {
+                    State::Touched if is_same => kept.entry = later.entry,
+                    _ if is_same => *kept = *later,
+                    _ => {}
+                }
+                is_same
+            });
+        }
+        let mut bytes = Vec::with_capacity(changes.iter().map(Item::bytes).sum());
+        changes.iter().for_each(|item| item.push_to(&mut bytes));
+        bytes
+    }
+
+    fn deliver(&mut self, item: Item<'_>) {
+        if self.context.place.scope.serves(item.key) {
+            return self.write_item(item);
+        }
+        let (name, ..) = self
+            .open
+            .loans
+            .guest(item.key, self.term)
+            .expect("the batch was not held up");
+        let loan = Arc::make_mut(&mut self.open.loans).borrowed.get_mut(&name);
+        let loan = Arc::make_mut(loan.expect("just found"));
+        loan.change(item.shifted(self.time, loan.time));
+    }
+}
