@@ -65,7 +65,7 @@ test('every error crosses the wire with its facts', () => {
 test('an error that this version does not know keeps its outcome', () => {
   const body = (outcome: number): Uint8Array => {
     const b = new Builder(64);
-    b.finish(ErrorReply.createErrorReply(b, 999, outcome, b.createString('new'), 0, b.createString(''), 0n, 0n));
+    b.finish(ErrorReply.createErrorReply(b, 999, outcome, b.createString('new'), 0, b.createString(''), 0n, 0n, 0));
     return b.asUint8Array();
   };
   assert.equal(decodeError(body(1)).outcome, 'not-applied');

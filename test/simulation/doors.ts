@@ -54,7 +54,7 @@ export class Doors {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotent: new IdempotentWriter(watched, random),
+      idempotent: new IdempotentWriter(watched, random, clock),
       status: () => service.clusterStatus(),
       trend: () => [],
       metrics: async () => ({ type: 'text/plain', text: '' }),

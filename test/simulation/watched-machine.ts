@@ -1,4 +1,4 @@
-import type { GroupPlace, StateMachine } from '../../ts/storage/index.js';
+import type { GroupPlace, OpenLoan, StateMachine } from '../../ts/storage/index.js';
 import type { StorageWatch } from './storage-watch.js';
 
 export class WatchedMachine implements StateMachine {
@@ -57,6 +57,10 @@ export class WatchedMachine implements StateMachine {
   expired(group: number, tag: number): void {
     this.#inner.expired(group, tag);
     this.#watch.busy();
+  }
+
+  loans(group: number): OpenLoan[] {
+    return this.#inner.loans(group);
   }
 
   dueAt(group: number): number {

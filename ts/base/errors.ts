@@ -29,6 +29,7 @@ export const ERRORS = {
   ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' }, // a watch cannot go on from its cursor
   ERAFT_LOCK_TAKEN: { wire: 15, retryable: true, outcome: 'not-applied' },
   ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' }, // the reason of `Held.lost`
+  ERAFT_KEY_LENT: { wire: 19, retryable: true, outcome: 'not-applied' }, // to a transaction in another shard; no caller hears it
   // The request itself.
   ERAFT_KEY_EMPTY: { wire: 20, retryable: false, outcome: 'not-applied' },
   ERAFT_KEY_TOO_LARGE: { wire: 21, retryable: false, outcome: 'not-applied' },
@@ -74,6 +75,8 @@ export interface ErrorDetails {
   readonly outcome?: Outcome | undefined;
   /** The leader, when known. */
   readonly leader?: { readonly id: number; readonly address: string } | undefined;
+  /** The shard whose keys a transaction could not get. */
+  readonly shard?: number | undefined;
   /** For sizes over a limit. */
   readonly bytes?: number | undefined;
   readonly bytesMax?: number | undefined;
@@ -88,6 +91,7 @@ const BY_WIRE = new Map<number, ErrorCode>(
 export class EraftError extends Error {
   readonly code: ErrorCode;
   readonly leader: { readonly id: number; readonly address: string } | undefined;
+  readonly shard: number | undefined;
   readonly bytes: number | undefined;
   readonly bytesMax: number | undefined;
   readonly #outcome: Outcome | undefined;
@@ -97,6 +101,7 @@ export class EraftError extends Error {
     this.name = code === 'ERAFT_ABORTED' ? 'AbortError' : 'EraftError';
     this.code = code;
     this.leader = details.leader;
+    this.shard = details.shard;
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
     const fact = ERRORS[code].outcome;

@@ -42,6 +42,10 @@ export class Pipelines<P extends Pipeline> {
     return pipeline;
   }
 
+  find(group: number): P | undefined {
+    return this.#all.get(group);
+  }
+
   /** One for each group that is used. */
   inUse(): Iterable<P> {
     return this.#all.values();

@@ -74,7 +74,10 @@ export function readExpired(what: string, cause: EraftError | undefined): EraftE
   if (cause?.code === 'ERAFT_UNAVAILABLE' || cause?.code === 'ERAFT_OVERLOADED') {
     return new EraftError(cause.code, `no answer in time to ${what}: ${cause.message}`, { cause });
   }
-  const why = cause?.code === 'ERAFT_READ_TIMEOUT' || cause?.code === 'ERAFT_NOT_LEADER' ? `: ${cause.message}` : '';
+  const why =
+    cause !== undefined && ['ERAFT_READ_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LENT'].includes(cause.code)
+      ? `: ${cause.message}`
+      : '';
   return new EraftError('ERAFT_READ_TIMEOUT', `no answer in time to ${what}${why}`, { cause });
 }
 

@@ -299,6 +299,7 @@ export class ReadPipeline implements ReadPlace {
       return;
     }
     this.#lastRefusal = error;
+    if (error.code === 'ERAFT_KEY_LENT' && batch.calls.length > 1) this.#divide(batch);
     if (mayRead(error)) {
       if (isAboutReplica(error)) this.#parts.channel.fail(error);
       this.#backoff.wait(() => this.flush());
@@ -307,6 +308,17 @@ export class ReadPipeline implements ReadPlace {
     this.#forget(batch);
     for (const call of batch.calls) this.#parts.pending.reject(call, error);
     this.#parts.turn.touch();
+  }
+
+  /** So that the others do not wait with the one whose key is away. */
+  #divide(batch: ReadBatch): void {
+    this.#forget(batch);
+    const reads = looseReads(batch).filter(({ call }) => !call.done);
+    for (const [i, { call, keys, kind }] of reads.entries()) {
+      if (i % Math.ceil(reads.length / 8) === 0) this.#openNew(batch.shard, kind);
+      this.put(batch.shard, call, keys, kind);
+    }
+    this.#openNew(batch.shard, batch.kind);
   }
 
   /** No wait is needed any more. */

@@ -118,8 +118,13 @@ export class Shards implements ChannelUser, Awaiting {
 
   /** Asks for a newer map, if there is one and somebody waits for it: again and again, until it has come. */
   ask(): void {
+    if (this.#doubted.length > 0) this.askOnce();
+  }
+
+  /** There may be a newer one. */
+  askOnce(): void {
     const { channel, timeoutMs } = this.#parts;
-    if (this.#doubted.length === 0 || this.#asking || this.#backoff.waiting || !channel.isUp) return;
+    if (this.#asking || this.#backoff.waiting || !channel.isUp) return;
     this.#asking = true;
     channel.send(encodeShardsRequest(0, 0), FRAME.shards, DEFAULT_GROUP, timeoutMs, this);
   }

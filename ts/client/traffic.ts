@@ -73,11 +73,15 @@ export class Silence {
     isCrowded: boolean,
   ): void {
     this.#since = isQuiet ? now : Math.min(this.#since, now);
-    if (!isCrowded || now - this.#since < SILENT_MS) return;
+    if (!isCrowded || !this.isLong(now)) return;
     throw new EraftError(
       'ERAFT_OVERLOADED',
       `shard ${group} does not answer, and many calls wait already. Call again later`,
     );
+  }
+
+  isLong(now: number): boolean {
+    return now - this.#since >= SILENT_MS;
   }
 
   /** It has served one. */

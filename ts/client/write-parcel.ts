@@ -180,6 +180,10 @@ export class WriteQueue {
     this.lastRefusal = lastRefusal;
   }
 
+  get parcels(): readonly WriteParcel[] {
+    return this.#parcels;
+  }
+
   /** The parcel that takes calls now. */
   open(): WriteParcel {
     const last = this.#parcels.at(-1);
@@ -253,6 +257,13 @@ export class WriteQueue {
   get isEmpty(): boolean {
     return this.#calls === 0;
   }
+}
+
+/** The least `order` of a call in them that is not done; Infinity: none. */
+export function firstOrderOf(parcels: readonly WriteParcel[]): number {
+  let first = Number.POSITIVE_INFINITY;
+  for (const { calls } of parcels) for (const { done, order } of calls) if (!done && order < first) first = order;
+  return first;
 }
 
 function weight(call: WriteCall): number {

@@ -20,14 +20,15 @@ import { BATCH_STATUS, ResultReader } from '../proto/result-batch.js';
 import { malformed } from '../proto/table.js';
 import { Backoff } from './backoff.js';
 import type { PendingCalls } from './call.js';
-import { type Awaiting, type Channel, isAboutReplica } from './channel.js';
+import { type Channel, isAboutReplica } from './channel.js';
+import { registration } from './registration.js';
 import { SendWindow } from './send-window.js';
 import type { Shard } from './shards.js';
 import { Lane, Silence, type Traffic } from './traffic.js';
 import type { Turn } from './turn.js';
 import type { WriteCall } from './write-call.js';
 import { type Command, WriteIntake } from './write-intake.js';
-import { type Backlog, type LooseWrite, type WriteParcel, WriteQueue } from './write-parcel.js';
+import { type Backlog, firstOrderOf, type LooseWrite, type WriteParcel, WriteQueue } from './write-parcel.js';
 import { type BatchOwner, WriteBatch, WriteSession } from './write-session.js';
 import { settleApplied, settleForgotten } from './write-settle.js';
 
@@ -50,6 +51,8 @@ export interface PipelineOwner {
   readonly traffic: Traffic;
   /** A group of which it was thought that it has all of `shard` has refused a key. Nothing of `loose` was applied there, or will be. */
   notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void;
+  /** The keys of `group` cannot be had for wide writes. Nothing of `loose` was applied, or will be. */
+  heldUpBy(group: number, loose: readonly LooseWrite[]): void;
   /** A deletion has done its part here, and there are more. */
   goOn(deletion: WriteCall): void;
 }
@@ -91,6 +94,12 @@ export class WritePipeline implements BatchOwner {
   /** Nobody waits for anything that it was given. */
   get isIdle(): boolean {
     return this.#queue.isEmpty && this.#session?.isAwaited !== true && !this.#hasOldCalls;
+  }
+
+  /** The first of them, by `WriteCall.order`; Infinity: none. */
+  get firstAwaited(): number {
+    const batches = [...this.#retired, this.#session].flatMap((session) => session?.batches ?? []);
+    return firstOrderOf([...batches.map(({ parcel }) => parcel), ...this.#queue.parcels]);
   }
 
   /** Nor does it still find out what became of a batch whose callers gave up. */
@@ -189,6 +198,10 @@ export class WritePipeline implements BatchOwner {
 
   onBatchAnswer(batch: WriteBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
+    if (result.status === BATCH_STATUS.heldUp) {
+      batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'a transaction over several shards holds some of the keys'));
+      return;
+    }
     const commands = batch.parcel.calls.length;
     const tells =
       result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.forgotten && result.firstRevision > 0);
@@ -211,8 +224,13 @@ export class WritePipeline implements BatchOwner {
     this.#forget(batch);
     if (result.status === BATCH_STATUS.forgotten) settleForgotten(batch, result, this.#parts.pending);
     else for (const call of settleApplied(batch, result, this.#parts.pending)) this.#again(batch, call);
+    this.#served();
+  }
+
+  #served(): void {
     this.#lastRefusal = undefined;
     this.#backoff.reset();
+    this.#parts.turn.touch();
   }
 
   #again(batch: WriteBatch, call: WriteCall): void {
@@ -225,10 +243,12 @@ export class WritePipeline implements BatchOwner {
    * behind it: that meets the gap. What is before it is sent until it is answered.
    */
   #onNotHere(batch: WriteBatch): void {
-    const { session, shard } = batch;
-    const loose = session.cut(batch).flatMap(({ parcel }) => parcel.dissolve());
-    this.#retire(session);
-    this.#owner.notHere(this, shard, [...loose, ...this.#queue.dissolve()]);
+    this.#owner.notHere(this, batch.shard, this.#dissolveFrom(batch));
+  }
+
+  #dissolveFrom(batch: WriteBatch): LooseWrite[] {
+    this.#leaveSession(batch);
+    return this.#queue.dissolve();
   }
 
   onBatchRefused(batch: WriteBatch, error: EraftError): void {
@@ -249,7 +269,15 @@ export class WritePipeline implements BatchOwner {
     const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN'; // no copy gets to the log any more
     if (batch.session.dead || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isAboutReplica(error)) this.#refuse(batch, error);
+    else if (error.shard !== undefined && error.shard !== this.group) this.#onHeldUp(batch, error.shard);
     else this.#pause(error);
+  }
+
+  /** Later writes are not to wait behind it for a shard that they may not need. */
+  #onHeldUp(batch: WriteBatch, group: number): void {
+    this.#retire(batch.session);
+    this.#pause(undefined);
+    this.#owner.heldUpBy(group, batch.certainlyNotProposed ? this.#dissolveFrom(batch) : []);
   }
 
   onBatchLost(batch: WriteBatch): void {
@@ -341,46 +369,22 @@ export class WritePipeline implements BatchOwner {
     this.#lane.enter(0);
     const { shard } = this;
     const secret = drawSecret(this.#parts.secretRandom);
-    const hasGone = (): void => {
-      this.#registered();
-      this.#owner.notHere(this, shard, this.#queue.dissolve());
-    };
-    const registration: Awaiting = {
-      answerKind: FRAME.written,
-      onAnswer: (body) => {
-        const result = new ResultReader(body);
-        if (result.status === BATCH_STATUS.notHere) {
-          hasGone();
-          return;
-        }
-        if (result.status !== BATCH_STATUS.applied || result.firstRevision === 0)
-          throw malformed('a session without an id');
-        this.#registered();
-        this.#session = new WriteSession(result.firstRevision, secret);
-        this.#lastRefusal = undefined;
-        this.#backoff.reset();
-        this.#parts.turn.touch();
-      },
-      onRefused: (error) => {
-        if (error.code === 'ERAFT_NOT_HERE') {
-          hasGone();
-          return;
-        }
-        this.#registered();
-        this.#lastRefusal = error;
-        this.#pause(error); // a session that was registered all the same is never used, and forgotten in time
-      },
-      onLost: () => this.#registered(),
-    };
+    const answer = registration(secret, (outcome) => {
+      this.#registering = false;
+      this.#lane.leave(0);
+      if (outcome === 'not-here') this.#owner.notHere(this, shard, this.#queue.dissolve());
+      else if (outcome instanceof WriteSession) {
+        this.#session = outcome;
+        this.#served();
+      } else if (outcome !== 'lost') {
+        this.#lastRefusal = outcome;
+        this.#pause(outcome);
+      }
+    });
     // Refused before the first call gives up, which then tells why; not so early that sessions are opened in vain.
     const { pending, turn, timeoutMs, channel } = this.#parts;
     const patienceMs = Math.min(timeoutMs, Math.max(REGISTRATION_MS_MIN, pending.firstDeadline - turn.now()));
-    channel.send(registerFrame(secret), FRAME.write, this.group, patienceMs, registration, shard.neighbour);
-  }
-
-  #registered(): void {
-    this.#registering = false;
-    this.#lane.leave(0);
+    channel.send(registerFrame(secret), FRAME.write, this.group, patienceMs, answer, shard.neighbour);
   }
 
   // The link.

@@ -9,9 +9,7 @@
 // Checked: test/client/shards-random.test.ts, against groups that split at any moment.
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { COMMAND } from '../proto/command-batch.js';
 import type { ChannelUser } from './channel.js';
-import { shardOfAll } from './cross-shard.js';
 import type { Deletion } from './deletion.js';
 import { Pipelines } from './pipelines.js';
 import { EMPTY_RANGE, overlap } from './range.js';
@@ -19,6 +17,7 @@ import type { Shard, Shards } from './shards.js';
 import { Traffic } from './traffic.js';
 import type { WriteCall } from './write-call.js';
 import type { Command } from './write-intake.js';
+import { footprintOf, WriteLanes } from './write-lanes.js';
 import { Backlog, type LooseWrite } from './write-parcel.js';
 import { type PipelineOwner, type PipelineParts, WritePipeline } from './write-pipeline.js';
 import { WaitingWrites } from './write-waiting.js';
@@ -37,6 +36,9 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   readonly #shards: Shards;
   readonly #limits: WriteLimits;
   readonly #pipelines: Pipelines<WritePipeline>;
+  readonly #lanes: WriteLanes;
+  /** `firstAwaited` of those pipelines that were asked in this turn, by group. */
+  readonly #firstPlain = new Map<number, number>();
   readonly #waiting: WaitingWrites;
   /** Their range is no longer what it was: later writes to it wait. */
   readonly #changing = new Set<WritePipeline>();
@@ -54,6 +56,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     this.#limits = limits;
     this.#waiting = new WaitingWrites(channel, this.backlog);
     this.#pipelines = new Pipelines((shard) => new WritePipeline(parts, this, shard));
+    this.#lanes = new WriteLanes((shard) => new WritePipeline(parts, this, shard));
     const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
     this.traffic = new Traffic(framesMax, () => shards.only === undefined);
     shards.listen(() => this.#onMap());
@@ -79,25 +82,52 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   /** Gives a write to the group of its keys. @returns false when it has to wait. @throws EraftError */
   #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
     const { deletion } = call.shape;
-    const shard = this.#shardOf(call, commands);
-    const pipeline = this.#pipelines.of(shard);
-    pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
-    deletion?.enter(shard);
-    const waits = this.#holdsBack && this.#isHeld(shard, call.order);
-    if (!waits) pipeline.put(call, deletion === undefined ? commands : [deletion.commandIn(shard)]);
-    if (deletion !== undefined && deletion.beyond !== EMPTY_RANGE) this.#deletions.set(call, deletion);
-    else if (deletion !== undefined) this.#deletions.delete(call);
-    return !waits;
+    if (deletion !== undefined) return this.#placeDeletion(call, deletion, isCrowded);
+    if (this.#shards.only === undefined && (commands.length > 1 || this.#lanes.isInUse))
+      return this.#placeByKeys(call, commands, isCrowded);
+    return this.#placeIn(this.#shards.of(commands[0]?.key ?? ''), call, commands, isCrowded);
   }
 
-  /** @throws ERAFT_CROSS_SHARD */
-  #shardOf({ shape: { deletion } }: WriteCall, commands: readonly Command[]): Shard {
-    const { only } = this.#shards;
-    if (only !== undefined) return only;
-    if (deletion !== undefined) return this.#shards.edgeOf(deletion.rest, deletion.reverse);
-    if (commands.length === 1) return this.#shards.of(commands[0]?.key ?? '');
-    const keys = commands.filter(({ kind }) => kind !== COMMAND.transact).map(({ key }) => key);
-    return shardOfAll(this.#shards, keys, 'a transaction');
+  #placeIn(shard: Shard, call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
+    const pipeline = this.#pipelines.of(shard);
+    pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
+    if (this.#holdsBack && this.#isHeld(shard, call.order)) return false;
+    pipeline.put(call, commands);
+    if (this.#firstPlain.size > 0 && call.order < (this.#firstPlain.get(shard.group) ?? 0))
+      this.#firstPlain.set(shard.group, call.order);
+    return true;
+  }
+
+  #placeDeletion(call: WriteCall, deletion: Deletion, isCrowded: boolean): boolean {
+    const shard = this.#shards.only ?? this.#shards.edgeOf(deletion.rest, deletion.reverse);
+    deletion.enter(shard);
+    const isPlaced =
+      !this.#lanes.holdsDeletion(shard) && this.#placeIn(shard, call, [deletion.commandIn(shard)], isCrowded);
+    if (deletion.beyond !== EMPTY_RANGE) this.#deletions.set(call, deletion);
+    else this.#deletions.delete(call);
+    return isPlaced;
+  }
+
+  /** It may be wide, or have to follow a write that is. */
+  #placeByKeys(call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
+    const [footprint, now] = [footprintOf(this.#shards, commands), this.#parts.turn.now()];
+    const way = this.#lanes.wayOf(footprint, commands[0]?.kind ?? 0, now);
+    if (way === 'plain') return this.#placeIn(footprint.home, call, commands, isCrowded);
+    if (way === 'wait' || footprint.shards.some((shard) => this.#isBehindPlain(shard, call.order))) {
+      this.#lanes.noteWaiting(footprint);
+      return false;
+    }
+    const lane = this.#lanes.pipelines.of(way);
+    lane.silence.admit(lane, now, isCrowded);
+    this.#lanes.put(lane, call, commands, footprint);
+    return true;
+  }
+
+  #isBehindPlain(shard: Shard, order: number): boolean {
+    const first =
+      this.#firstPlain.get(shard.group) ?? this.#pipelines.find(shard.group)?.firstAwaited ?? Number.POSITIVE_INFINITY;
+    this.#firstPlain.set(shard.group, first);
+    return first < order || (this.#holdsBack && this.#isHeld(shard, order));
   }
 
   get #isCrowded(): boolean {
@@ -122,7 +152,11 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
 
   /** The end of a turn: sends what may be sent. */
   flush(): void {
+    if (this.#firstPlain.size > 0) this.#firstPlain.clear();
+    this.#lanes.sweep();
+    this.#mayGoOn ||= this.#lanes.hasWaiting;
     if (this.#holdsBack || this.#mayGoOn) this.#sort();
+    this.#lanes.pipelines.flush(this.#canSend);
     this.#pipelines.flush(this.#canSend);
   }
 
@@ -141,6 +175,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     }
     if (!this.#mayGoOn) return;
     this.#mayGoOn = false;
+    this.#lanes.clearWaiting();
     this.#waiting.offer((call, commands) => {
       try {
         return this.#place(call, commands);
@@ -174,19 +209,31 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     this.#parts.turn.touch();
   }
 
+  heldUpBy(group: number, loose: readonly LooseWrite[]): void {
+    this.#waiting.takeBack(this.#lanes.takeBack(loose, group, this.#parts.turn.now()));
+    this.#mayGoOn = true;
+    this.#sort(); // now: a new call must not come before them
+    this.#shards.askOnce(); // it may be of a split that this client has not heard of
+    this.#parts.turn.touch();
+  }
+
   goOn(deletion: WriteCall): void {
     this.#waiting.takeBack([{ call: deletion, commands: [] }]);
     this.#mayGoOn = true;
     this.#parts.turn.touch();
   }
 
+  get #all(): WritePipeline[] {
+    return [...this.#pipelines.all(), ...this.#lanes.pipelines.all()];
+  }
+
   onUp(): void {
-    for (const pipeline of this.#pipelines.all()) pipeline.onUp();
+    for (const pipeline of this.#all) pipeline.onUp();
     this.#parts.turn.touch();
   }
 
   onEnded(): void {
-    for (const pipeline of this.#pipelines.all()) pipeline.onEnded();
+    for (const pipeline of this.#all) pipeline.onEnded();
   }
 
   #overloaded(): EraftError {

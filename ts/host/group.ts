@@ -89,6 +89,11 @@ export class Group<W> implements AppendSource {
     return this.#records.end.nextRevision - 1;
   }
 
+  /** See `Records.raise`. */
+  raiseRevision(revision: number): void {
+    this.#records.raise(revision);
+  }
+
   get logTime(): Records['time'] {
     return this.#records.time;
   }

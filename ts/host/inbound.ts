@@ -10,8 +10,8 @@ import { type Buffers, Slab, type Stage } from './stage.js';
 
 const NO_NUMBERS = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
-/** A restored cluster goes on 2^32 revisions later. */
-const REVISIONS_SKIPPED_MAX = 2 ** 33;
+/** A restored cluster goes on 2^32 revisions later; a transaction over several groups takes each beyond the others. */
+export const REVISIONS_SKIPPED_MAX = 2 ** 33;
 /** The end of the log as its last record tells it: what the next record must not fall behind. */
 export interface LogEnd {
   readonly index: number;

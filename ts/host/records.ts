@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.js';
 import type { Entry } from '../raft/messages.js';
 import { type GroupRecovery, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
-import type { LogEnd } from './inbound.js';
+import { type LogEnd, REVISIONS_SKIPPED_MAX } from './inbound.js';
 import { LogClock } from './log-clock.js';
 import type { Gathered } from './proposals.js';
 import { Stage, type Staged } from './stage.js';
@@ -16,6 +16,7 @@ export class Records {
   readonly #group: number;
   readonly #clock: LogClock;
   #end: LogEnd;
+  #passed = 0;
 
   constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
     this.#log = log;
@@ -44,11 +45,18 @@ export class Records {
     this.#clock.start();
   }
 
+  /** The next record begins behind this revision, or as near to it as one record can get. */
+  raise(revision: number): void {
+    this.#passed = Math.max(this.#passed, revision);
+  }
+
   /** Fills in the header. The entry is the log's last from now on, as a leader only ever appends. */
   seal(entry: Entry, kind: number, { slab, start, end, commands }: Omit<Gathered<unknown>, 'waiters'>): void {
     const { index, term } = entry;
     const time = this.#clock.next(this.#end.time);
-    const firstRevision = this.#end.nextRevision;
+    const skipped = Math.min(Math.max(0, this.#passed + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
+    const firstRevision = this.#end.nextRevision + skipped;
+    this.#passed = 0;
     const group = this.#group;
     const sealedEnd = this.#log.seal(slab.bytes, start, end, kind, group, index, term, time, firstRevision, commands);
     const nextRevision = firstRevision + commands;

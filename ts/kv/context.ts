@@ -25,6 +25,10 @@ export interface KvContext {
   readonly counters: Counters;
   /** Gives a frame to this node, as a client does. */
   ask(frame: Uint8Array, from: Requester): void;
+  /** Routes a request anew that has waited here. */
+  again(frame: Uint8Array, pending: Pending): void;
+  /** Does this node know who leads the group? */
+  isLed(group: number): boolean;
   /** Answers with an error, and counts it. */
   reject(pending: Pending, error: EraftError): void;
   /** Answers that this is the wrong place: not applied, and where the right one is. */

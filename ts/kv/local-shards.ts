@@ -29,6 +29,7 @@ export class LocalShards {
     this.shared = {
       proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
       waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
+      keyless: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
       watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
       expectLeader: (shard) => this.#leaderless.add(shard),
       reads: { serving: this.#serving, gauge, aside, expect: (reads) => this.#reading.add(reads) },

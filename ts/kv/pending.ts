@@ -38,6 +38,10 @@ export class Pending {
   waitsFor: string | (() => string) | null = null;
   /** Sees every answer first, also one that comes too late to be heard. */
   onReply: ((frame: Uint8Array, heard: boolean) => void) | null = null;
+  /** Is asked about the next answer, once. True: that is none, and the request goes on. */
+  divert: ((frame: Uint8Array) => boolean) | null = null;
+  /** A step of a loan: others wait for it. */
+  isOfLoan = false;
   #answered = false;
   #gauge: Gauge | null = null;
   #bytes = 0;
@@ -100,6 +104,9 @@ export class Pending {
 
   /** A whole frame, valid during the call. */
   reply(frame: Uint8Array): void {
+    const { divert } = this;
+    this.divert = null;
+    if (divert?.(frame) === true) return;
     if (this.onReply !== null) this.onReply(frame, !this.#answered && this.from.alive);
     if (this.#answered) return;
     this.#answered = true;

@@ -7,6 +7,7 @@ import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '.
 import { decodeChangeRequest } from '../proto/change-frames.js';
 import { decodeCloseView, encodeCloseView, encodeError, encodeStatusReply } from '../proto/control-frames.js';
 import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader, requestOf } from '../proto/frame.js';
+import { decodeBatchKind } from '../proto/loans.js';
 import { decodeMembersRequest } from '../proto/members.js';
 import { decodePlacementRequest } from '../proto/placement.js';
 import { decodeReadHead } from '../proto/read-batch.js';
@@ -84,8 +85,8 @@ export class Router {
     if (this.#closed !== null) throw this.#closed(false);
   }
 
-  /** A frame that a client has sent to this replica. */
-  take(frame: Uint8Array, from: Requester): void {
+  /** A frame that a client has sent to this replica. @param isOwn - the node itself asks */
+  take(frame: Uint8Array, from: Requester, isOwn = false): void {
     let header: FrameHeader;
     try {
       if (frame.length > LIMITS.clientFrameBytesMax) {
@@ -97,6 +98,8 @@ export class Router {
         );
       }
       header = readFrameHeader(frame);
+      if (header.kind === FRAME.write && !isOwn && decodeBatchKind(frameBody(frame)) === 'loan')
+        throw malformed('loans are a matter between nodes');
     } catch (error) {
       const request = frame.length >= 12 ? requestOf(frame) : 0;
       from.reply(encodeError(asEraftError(error), this.#parts.host.group.id, request));
@@ -118,6 +121,13 @@ export class Router {
     const pending = this.#pending(from, header, deadlineMs);
     pending.isForeign = true;
     this.#route(frame, header, pending);
+  }
+
+  /** One that has waited here. */
+  again(frame: Uint8Array, pending: Pending): void {
+    pending.waitsFor = null;
+    pending.discharge();
+    if (!pending.abandoned()) this.#route(frame, readFrameHeader(frame), pending);
   }
 
   /** Role or leader have changed. */
@@ -186,7 +196,7 @@ export class Router {
         this.#parts.greetings.take(frameBody(frame), pending);
         break;
       case FRAME.write:
-        this.#toLeader(frame, pending, shard, () => shard.writes.take(frame, pending));
+        this.#toLeader(frame, pending, shard, () => shard.loans.write(frame, pending));
         break;
       case FRAME.read:
         this.#onRead(frame, pending, shard);
@@ -246,6 +256,7 @@ export class Router {
   #onRead(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const body = frameBody(frame);
     const head = decodeReadHead(body);
+    shard.loans.watch(frame, pending);
     if (head.linearizable) this.#toLeader(frame, pending, shard, () => shard.reads.takeRead(body, head, pending));
     else shard.reads.takeRead(body, head, pending);
   }
@@ -254,6 +265,7 @@ export class Router {
   #onScan(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
+    shard.loans.watch(frame, pending);
     const pinned = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.#views.follow(pending, snapshot);
     if (linearizable && !pinned) {

@@ -9,6 +9,7 @@
 //   writes.ts    proposed by turn, answered in log order      reads.ts    confirmed by turn, one native call
 //   waiting.ts   kept until there is a leader                 leader-hints.ts  who that is
 //   change-feed.ts  for those who watch                       expiry.ts   keys whose time is over
+//   loans/       transactions over several shards
 // and of all of them together (local-shards.ts):
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
@@ -52,7 +53,9 @@ import type { VitalSigns } from './vital-signs.js';
 
 export type { LeaderHint } from './leader-hints.js';
 
-export interface KvServiceOptions extends Omit<KvContext, 'ask' | 'reject' | 'notLeader'>, GreetingOptions {
+export interface KvServiceOptions
+  extends Omit<KvContext, 'ask' | 'again' | 'isLed' | 'reject' | 'notLeader'>,
+    GreetingOptions {
   readonly users: UserOptions;
   /** Of the data folder. */
   readonly founders: string;
@@ -102,7 +105,9 @@ export class KvService implements HostService<Pending> {
     this.#host = options.host;
     this.#context = {
       ...options,
-      ask: (frame, from) => this.#router.take(frame, from),
+      ask: (frame, from) => this.#router.take(frame, from, true),
+      again: (frame, pending) => this.#router.again(frame, pending),
+      isLed: (group) => Boolean(this.#host.atlas.find(group)?.leader || this.#shards.all.get(group)?.group.node.leader),
       reject: (pending, error) => this.#reject(pending, error),
       notLeader: (pending) => this.#reject(pending, this.#leaders.notLeader(pending.group)),
     };
@@ -366,7 +371,7 @@ export class KvService implements HostService<Pending> {
   }
 
   #reject(pending: Pending, error: EraftError): void {
-    this.#options.counters.reject(error.code);
+    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.reject(error.code); // that one merely waits
     pending.fail(error);
   }
 }

@@ -5,6 +5,7 @@ import { ChangeFeed } from './change-feed.js';
 import type { KvContext } from './context.js';
 import { Expiry } from './expiry.js';
 import { LeaderHints } from './leader-hints.js';
+import { Loans } from './loans/loans.js';
 import type { Gauge, Pending } from './pending.js';
 import { Reads, type ReadsShared } from './reads.js';
 import type { Results } from './results.js';
@@ -17,6 +18,8 @@ const GONE = 'the replica that handled the write has moved to another node: it m
 export interface ShardsShared {
   readonly proposals: Gauge;
   readonly waiting: Gauge;
+  /** Requests that wait for keys which are lent, or to be borrowed. */
+  readonly keyless: Gauge;
   readonly watchers: Gauge;
   /** Somebody waits for a leader of this one, until nobody does. */
   readonly expectLeader: (shard: Shard) => void;
@@ -29,6 +32,7 @@ export class Shard implements GroupListener<Pending> {
   readonly group: Group<Pending>;
   readonly writes: Writes;
   readonly reads: Reads;
+  readonly loans: Loans;
   /** Those that need a leader of this group while there is none. */
   readonly waiting: WaitingForLeader;
   readonly hints: LeaderHints;
@@ -41,6 +45,7 @@ export class Shard implements GroupListener<Pending> {
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
     this.group = group;
     this.writes = new Writes(context, group, shared.proposals);
+    this.loans = new Loans({ context, group, writes: this.writes, gauge: shared.keyless });
     this.expiry = new Expiry(context, group);
     this.reads = new Reads(context, group, shared.reads, this.expiry);
     this.waiting = new WaitingForLeader(context, shared.waiting, () => shared.expectLeader(this));
@@ -57,15 +62,18 @@ export class Shard implements GroupListener<Pending> {
 
   onApplied(): void {
     this.expiry.onApplied();
+    this.loans.onApplied();
     this.#feed?.onApplied();
   }
 
   onProposed(index: number, term: number, record: Gathered<Pending>): void {
     this.writes.onProposed(index, term, record);
+    this.loans.onProposed(index, record.waiters);
     this.#shared.results.expect(this.writes);
   }
 
   onNotProposed(record: Gathered<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
+    this.loans.onProposed(this.group.node.lastIndex, record.waiters);
     this.writes.onNotProposed(record, why);
   }
 
@@ -86,6 +94,7 @@ export class Shard implements GroupListener<Pending> {
     const { node, changes } = this.group;
     if (node.role !== 'leader') changes.failAll(() => this.hints.notLeader());
     this.writes.lose(node.role === 'leader', node.term);
+    if (node.role !== 'leader') this.loans.stop();
   }
 
   /** Its group is not here any more. */
@@ -97,5 +106,6 @@ export class Shard implements GroupListener<Pending> {
   failAll(error: (inDoubt: boolean) => EraftError): void {
     for (const part of [this.writes, this.reads, this.waiting, this.#feed]) part?.failAll(error);
     this.expiry.stop();
+    this.loans.stop();
   }
 }

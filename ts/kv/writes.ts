@@ -38,25 +38,32 @@ export class Writes {
   }
 
   /** Takes a write frame into this turn's proposal, or answers why not. `frame` is valid only during the call. */
-  take(frame: Uint8Array, pending: Pending): void {
-    const { log, counters } = this.#context;
-    const group = this.#group;
-    const refusal = this.#refusal(frame, group.node.roomless);
+  take(frame: Uint8Array, pending: Pending): boolean {
+    const commands = this.admit(frame, pending, this.#gauge);
+    if (commands === 0) return false;
+    pending.fate = 'in-doubt';
+    this.#group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
+    this.#context.counters.proposedBatches++;
+    this.#group.onCommands();
+    return true;
+  }
+
+  /** Verifies it, and counts it in `gauge`. @returns how many commands it has; 0: it was answered with why not */
+  admit(frame: Uint8Array, pending: Pending, gauge: Gauge): number {
+    // Loans are bounded by the batches that need them, and those may be what fills the gauge.
+    const refusal = whyNoRoom(this.#group.node.roomless) ?? (pending.isOfLoan ? null : whyTooMuch(gauge, frame));
     if (refusal !== null) {
       this.#context.reject(pending, refusal);
-      return;
+      return 0;
     }
-    const commands = log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+    const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commands <= 0) {
       const code = errorCodeOf(-commands) ?? 'ERAFT_BAD_REQUEST';
       this.#context.reject(pending, new EraftError(code, 'the leader refused the writes'));
-      return;
+      return 0;
     }
-    pending.charge(this.#gauge, frame.length);
-    pending.fate = 'in-doubt';
-    group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
-    counters.proposedBatches++;
-    group.onCommands();
+    pending.charge(gauge, frame.length);
+    return commands;
   }
 
   onProposed(index: number, term: number, record: Gathered<Pending>): void {
@@ -131,22 +138,6 @@ export class Writes {
     }
   }
 
-  #refusal(frame: Uint8Array, replicas: readonly ReplicaId[]): EraftError | null {
-    if (replicas.length > 0) {
-      const full = replicas.map(nodeOf);
-      const where =
-        full.length === 1 ? `the disk of replica ${full[0]} is` : `the disks of replicas ${full.join(', ')} are`;
-      const message = `${where} full: writes are refused until there is room`;
-      return new EraftError('ERAFT_DISK_FULL', message);
-    }
-    if (this.#gauge.admits(frame.length)) return null;
-    const { frames, bytes } = this.#gauge;
-    return new EraftError(
-      'ERAFT_OVERLOADED',
-      `too many writes are waiting for the log: ${frames}, with ${bytes} bytes. Call again later`,
-    );
-  }
-
   #doubt({ waiters }: Proposed): void {
     const message = 'the leader was lost while it handled the write: it may have happened';
     for (const pending of waiters) this.#context.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
@@ -189,4 +180,21 @@ export class Writes {
     }
     this.#context.counters.commitSeconds.observe((this.#context.clock.now() - since) / 1000);
   }
+}
+
+function whyNoRoom(replicas: readonly ReplicaId[]): EraftError | null {
+  if (replicas.length === 0) return null;
+  const full = replicas.map(nodeOf);
+  const where =
+    full.length === 1 ? `the disk of replica ${full[0]} is` : `the disks of replicas ${full.join(', ')} are`;
+  return new EraftError('ERAFT_DISK_FULL', `${where} full: writes are refused until there is room`);
+}
+
+function whyTooMuch(gauge: Gauge, frame: Uint8Array): EraftError | null {
+  if (gauge.admits(frame.length)) return null;
+  const { frames, bytes } = gauge;
+  return new EraftError(
+    'ERAFT_OVERLOADED',
+    `too many writes are waiting for the log: ${frames}, with ${bytes} bytes. Call again later`,
+  );
 }

@@ -35,12 +35,17 @@ export const COMMAND = {
   valueIs: 17,
   exists: 18,
   absent: 19,
-  journal: 32,
   uses: 20,
   unchanged: 21,
+  journal: 32,
+  lend: 33,
+  borrow: 34,
+  release: 35,
+  return: 36,
+  forget: 37,
 } as const;
 
-export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, fenced: 16 } as const;
+export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, fenced: 16, wide: 32 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 
 /** No key is less. */
@@ -199,10 +204,15 @@ export function stampRequest(
   writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
 }
 
-/** One command without a value, as a write frame without a session. */
-export function loneCommandFrame(group: number, kind: number, key: Bytes): Buffer {
+/** One command, as a write frame without a session. */
+export function loneCommandFrame(
+  group: number,
+  kind: number,
+  key: Bytes,
+  { flags = 0, value, number }: Partial<Pick<DecodedCommand, 'flags' | 'value' | 'number'>> = {},
+): Buffer {
   const scratch = new CommandScratch();
-  scratch.add(kind, 0, 0, key);
+  scratch.add(kind, flags, 0, key, value, number);
   const frame = emptyWriteFrame(1, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, 1);
   scratch.copyData(frame, writeFrameDataAt(1), 0, scratch.dataBytes);
@@ -239,7 +249,7 @@ export function decodeSecret(body: Uint8Array): string {
   return new TableReader(body).hex(3);
 }
 
-/** One header of a batch with its bytes (views of the body). For tools and tests: a server never looks. */
+/** One header of a batch with its bytes (views of the body). */
 export interface DecodedCommand {
   readonly kind: number;
   readonly flags: number;

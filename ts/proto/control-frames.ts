@@ -172,6 +172,7 @@ export function encodeError(error: EraftError, group: number, request: number): 
   wire.ErrorReply.addLeaderAddress(b, address);
   wire.ErrorReply.addBytes(b, BigInt(error.bytes ?? 0));
   wire.ErrorReply.addBytesMax(b, BigInt(error.bytesMax ?? 0));
+  wire.ErrorReply.addShard(b, error.shard ?? 0);
   b.finish(wire.ErrorReply.endErrorReply(b));
   return frameOf(FRAME.error, group, request, 0, b.asUint8Array());
 }
@@ -194,6 +195,7 @@ export function decodeError(body: Uint8Array): EraftError {
   return new EraftError(code, known === undefined ? `error ${number} of a newer replica: ${text}` : text, {
     outcome,
     leader: leader === 0 ? undefined : { id: leader, address },
+    shard: table.u32(7) || undefined,
     bytes: bytesMax === 0 ? undefined : bytes,
     bytesMax: bytesMax === 0 ? undefined : bytesMax,
   });

@@ -3,7 +3,15 @@ import type { OwnBytes } from '../base/bytes.js';
 import { copyOf, malformed, readI64, readU64, type Span, TableReader } from './table.js';
 
 /** What became of a whole batch. */
-export const BATCH_STATUS = { applied: 0, sessionUnknown: 1, gap: 2, forgotten: 3, foreign: 4, notHere: 5 } as const;
+export const BATCH_STATUS = {
+  applied: 0,
+  sessionUnknown: 1,
+  gap: 2,
+  forgotten: 3,
+  foreign: 4,
+  notHere: 5,
+  heldUp: 6,
+} as const;
 
 /** What became of one command of an applied batch. */
 export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, tooMuchWork: 4 } as const;
@@ -45,8 +53,13 @@ export class ResultReader {
     const data = table.vector(5, 1);
     this.#dataAt = data.start;
     this.hasResults = this.#results.count > 0;
-    if (this.status > BATCH_STATUS.notHere) throw malformed(`batch status ${this.status}`);
+    if (this.status > BATCH_STATUS.heldUp) throw malformed(`batch status ${this.status}`);
     this.#check(data.count);
+  }
+
+  /** Without a look at the rest. @throws ERAFT_BAD_REQUEST */
+  static statusOf(body: Uint8Array): number {
+    return new TableReader(body).u8(0);
   }
 
   /** Counts, kinds and lengths agree with each other. */

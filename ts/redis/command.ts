@@ -4,11 +4,8 @@ import type { Answer, Reply } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
-/**
- * Commands of one connection are under way together only if they have the same lane, and that is not `alone`. `spread`: deletions of
- * several keys, which are sent again after a split, and so would come behind later writes.
- */
-export type Lane = 'read' | 'write' | 'spread' | 'publish' | 'subscribe' | 'alone';
+/** Commands of one connection are under way together only if they have the same lane, and that is not `alone`. */
+export type Lane = 'read' | 'write' | 'publish' | 'subscribe' | 'alone';
 
 /** A command as the state machine runs it. */
 export interface Logged {

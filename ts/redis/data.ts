@@ -11,6 +11,9 @@ import { isPossibleKey } from './store.js';
 /** Of MGET and KEYS. */
 export const REPLY_BYTES_MAX = 64 * MiB;
 
+/** Of the keys of one DEL, each counted with 50 bytes at least. */
+const DELETION_BYTES_MAX = 750_000;
+
 const FIRST = (words: Words): Words => words.slice(1, 2);
 const TWO = (words: Words): Words => words.slice(1, 3);
 const ALL = (words: Words): Words => words.slice(1);
@@ -130,19 +133,24 @@ async function exists(session: Session, words: Words): Promise<Reply> {
   return integer(count);
 }
 
-/** Shard by shard; again where one has split meanwhile. */
+/** At one moment, unless they are more than a transaction over several shards holds: then piece by piece. */
 async function remove(session: Session, words: Words): Promise<Reply> {
-  const parts = byShard(session, ALL(words)).map((keys) => {
-    const part = [wordAt(words, 0), ...keys];
-    return session
-      .log({ words: part, keys })
-      .catch((error) => (hasCode(error, 'ERAFT_CROSS_SHARD') ? remove(session, part) : Promise.reject(error)));
-  });
+  const pieces: Buffer[][] = [];
+  let room = 0;
+  for (const key of ALL(words)) {
+    if (room <= 0) {
+      pieces.push([]);
+      room = DELETION_BYTES_MAX;
+    }
+    pieces.at(-1)?.push(key);
+    room -= Math.max(key.length, 50);
+  }
+  const parts = pieces.map((keys) => session.log({ words: [wordAt(words, 0), ...keys], keys }));
   let count = 0;
   for (const part of await Promise.allSettled(parts)) {
     if (part.status === 'fulfilled') count += integerIn(part.value);
     else if (parts.length === 1) throw part.reason;
-    else refuse(`UNCERTAIN the keys of some shards may have been deleted, but: ${part.reason.message}`);
+    else refuse(`UNCERTAIN some of the keys may have been deleted, but: ${part.reason.message}`);
   }
   return integer(count);
 }
@@ -176,8 +184,8 @@ export const DATA: Commands = {
   incrby: writes(3),
   decrby: writes(3),
   incrbyfloat: writes(3),
-  del: { ...writes(-2, ALL), run: remove, lane: 'spread' },
-  unlink: { ...writes(-2, ALL), run: remove, lane: 'spread' },
+  del: { ...writes(-2, ALL), run: remove },
+  unlink: { ...writes(-2, ALL), run: remove },
   delex: writes(-2),
   rename: writes(3, TWO),
   renamenx: writes(3, TWO),

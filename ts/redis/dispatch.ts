@@ -36,15 +36,10 @@ export function callOf(words: Words): Call {
 }
 
 /** @param isAmongWrites - writes are under way, and others wait: as a read, a GET would hold these up for two round trips */
-export function laneOf(
-  { transaction, shared }: Session,
-  { command, words }: Call,
-  isAmongWrites: boolean,
-): Lane | undefined {
+export function laneOf({ transaction, shared }: Session, { command }: Call, isAmongWrites: boolean): Lane | undefined {
   if (command?.lane === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
   if (transaction.isWatching || transaction.isMixed) return 'alone';
   if (command === GET && isAmongWrites) return 'write';
-  if (command.lane === 'spread' && words.length === 2) return 'write';
   // A message comes behind the writes that it may tell of. Within one shard the log sees to that.
   if (command.lane === 'publish' && shared.store.parts.shards.only !== undefined) return 'write';
   return command.lane;

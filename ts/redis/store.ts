@@ -1,5 +1,5 @@
 // The store as this door uses it: `KeyValue`, and requests that the state machine interprets (native/core/src/store/redis.rs).
-import { LIMITS } from '../base/limits.js';
+import { KiB, LIMITS } from '../base/limits.js';
 import { codecOf } from '../client/codec.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { command } from '../client/options.js';
@@ -7,14 +7,14 @@ import type { ViewParts } from '../client/view.js';
 import { appliedWithoutResult, demandOk, WriteCall, type WriteShape } from '../client/write-call.js';
 import type { Command } from '../client/write-intake.js';
 import type { Fence } from '../kv/access.js';
-import { COMMAND, COMMAND_FLAG, FIRST_KEY } from '../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, FIRST_KEY } from '../proto/command-batch.js';
 import { bytesOf, type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
 
 /** Commands that run as one. */
 export interface Request {
   readonly commands: readonly Words[];
-  /** They choose the shard; without any it is the first one. */
+  /** They choose the shards; without any it is the first one. */
   readonly keys: Words;
   readonly resp3: boolean;
   /** Keys, each with what WATCH has told of it. */
@@ -25,7 +25,11 @@ export interface Request {
   readonly fence?: Fence | undefined;
 }
 
-const ENDING = { done: 0, watchedKeyChanged: 1, undone: 2 } as const;
+/** A request runs again for each key that it misses. */
+const UNNAMED_KEYS_MAX = 64;
+const NAMED_KEYS_MAX = 16_000;
+
+const ENDING = { done: 0, watchedKeyChanged: 1, undone: 2, keyMissing: 3 } as const;
 
 export class Result {
   readonly revision: number;
@@ -40,6 +44,11 @@ export class Result {
 
   get hasWatchedKeyChanged(): boolean {
     return this.#ending === ENDING.watchedKeyChanged;
+  }
+
+  /** Nothing was changed: a script has reached for this key, which it has not named and which is elsewhere. */
+  get missingKey(): Buffer | undefined {
+    return this.#ending === ENDING.keyMissing ? Buffer.from(this.#bytes ?? FIRST_KEY) : undefined;
   }
 
   /** The replies of a whole batch share one frame. */
@@ -78,28 +87,48 @@ export class RedisStore extends LinkedKeyValue {
   readonly parts: ViewParts = LinkedKeyValue.partsOf(this);
 
   /** A write like any other: once, and in its place among those to its shard. */
-  run(request: Request): Promise<Result> {
+  async run(request: Request): Promise<Result> {
+    const found: Buffer[] = [];
+    while (found.length <= UNNAMED_KEYS_MAX) {
+      const result = await this.#runOnce(request, found);
+      const { missingKey } = result;
+      if (missingKey === undefined) return result;
+      found.unshift(missingKey);
+    }
+    return refuse(
+      `CROSSSLOT more than ${UNNAMED_KEYS_MAX} keys of other shards were not named, or were too many to be named; nothing was changed. Pass the keys of a script in KEYS, at most ${NAMED_KEYS_MAX}`,
+    );
+  }
+
+  #runOnce(request: Request, found: Words): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { parts } = this;
       parts.demandOpen();
       const call = new WriteCall(parts.turn.now() + parts.timeoutMs, resolve, reject, SHAPE, BYTES, []);
-      parts.writes.submit(call, encode(request), undefined);
+      parts.writes.submit(call, encode(request, found), undefined);
     });
   }
 }
 
-function encode({ commands, keys, resp3, watched = [], ifUnchanged, fence }: Request): Command[] {
+/** It runs in the shard of the key that it has missed last, which is likely to have more such; else in that of its greatest one. */
+function encode({ commands, keys, resp3, watched = [], ifUnchanged, fence }: Request, found: Words): Command[] {
   const parts: Command[] = [];
   for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, bytesOf(key), bytesOf(stamp)));
-  // A shard is a range: with the least key and the greatest it has all.
-  const possible = keys.filter(isPossibleKey);
-  const outermost = (side: number): Buffer => possible.reduce((a, b) => (Buffer.compare(a, b) === side ? a : b));
-  const key = possible.length > 0 ? outermost(-1) : (parts[0]?.key ?? FIRST_KEY);
-  if (possible.length > 1) parts.push(command(COMMAND.uses, outermost(1)));
+  const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
+  const [key = parts[0]?.key ?? FIRST_KEY, ...others] = [...found, ...namedOf(keys, parts.length, value.length)];
+  for (const other of others) parts.push(command(COMMAND.uses, other));
   const flags =
     (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.fenced : 0);
-  const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: Date.now() }, ...parts];
+}
+
+/** Each once, descending. Of more than a batch holds the greatest and the least: one shard that has these has all. */
+function namedOf(keys: Words, parts: number, valueBytes: number): Words {
+  const sorted = keys.filter(isPossibleKey).sort((a, b) => Buffer.compare(b, a));
+  const all = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
+  const bytes = all.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
+  const fits = parts + all.length <= NAMED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
+  return fits ? all : all.filter((_, i) => i === 0 || i === all.length - 1);
 }
 
 function listOf(items: Words): Buffer {

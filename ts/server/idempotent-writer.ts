@@ -7,16 +7,15 @@
 // Rests:   a session stays in the group that it was opened in, which the key names. Session ids are revisions, so one that is unknown has expired and is never new; sequences have no gaps. The secret in
 //          the key keeps everybody else out of the session (native/core/src/store/drafts.rs).
 // Checked: test/server/idempotency.test.ts (copies at once, after a restart, at another replica).
-import type { Bytes } from '../base/bytes.js';
-import type { Random } from '../base/clock.js';
+import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
-import { shown } from '../client/cross-shard.js';
 import type { Condition, Operation } from '../client/key-value.js';
 import { operationCommand } from '../client/options.js';
 import type { Requester } from '../kv/requester.js';
 import {
   COMMAND,
+  COMMAND_FLAG,
   CommandScratch,
   drawSecret,
   emptyWriteFrame,
@@ -89,19 +88,21 @@ export class IdempotentWriter implements Requester {
   readonly alive = true;
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
+  readonly #clock: Clock;
   readonly #waiting = new Map<number, Waiting>();
   #lastRequest = 0;
   /** The newest that was asked for. */
   #map: ShardMap = FIRST_MAP;
 
-  /** random: of secrets; another one for tests in virtual time. */
-  constructor(service: Pick<ServedService, 'handle'>, random?: Random) {
+  /** random: of secrets. Others for tests in virtual time. */
+  constructor(service: Pick<ServedService, 'handle'>, random?: Random, clock = systemClock({ keepAlive: false })) {
+    this.#clock = clock;
     this.#service = service;
     this.#random = random;
   }
 
   /**
-   * Opens a session for writes to the shard that has `key`; undefined: to the first one.
+   * Opens a session in the shard that has `key`; undefined: in the first one. Writes to other shards take longer.
    *
    * @returns it, and its first key is `<session>-1`: its group if that is not group 1, its id and its secret
    */
@@ -137,19 +138,34 @@ export class IdempotentWriter implements Requester {
   /**
    * Executes the write as number `key.sequence` of its session, or returns what it did the first time.
    *
-   * @throws EraftError ERAFT_SESSION_EXPIRED, ERAFT_SEQUENCE_GAP, ERAFT_CROSS_SHARD (it has gone to another one) and those of any write
+   * @throws EraftError ERAFT_SESSION_EXPIRED, ERAFT_SEQUENCE_GAP and those of any write
    * @throws HttpProblem RESULT_FORGOTTEN: executed long ago; SESSION_FOREIGN: the key was not given out for this session
    */
   async write(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<Outcome> {
-    const frame = frameOfWrite(write);
-    stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - KEYS_REMEMBERED));
     try {
-      return outcomeOf(await this.#write(frame, key.group, timeoutMs), write);
+      return outcomeOf(await this.#execute(key, write, timeoutMs), write);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === DEFAULT_GROUP) throw error;
       await this.#askMap(timeoutMs);
       if (this.#map.shards.some(({ group }) => group === key.group)) throw error;
       throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED); // groups stay: that one was in a cluster of which this is a copy
+    }
+  }
+
+  /** As a plain write; if its keys are elsewhere, as a transaction whose home is the group of the session. */
+  async #execute(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<ResultReader> {
+    const deadline = this.#clock.now() + timeoutMs;
+    for (let flags = 0, leftMs = timeoutMs; ; flags = COMMAND_FLAG.wide) {
+      const frame = frameOfWrite(write, flags);
+      stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - KEYS_REMEMBERED));
+      try {
+        const result = await this.#write(frame, key.group, leftMs);
+        if (result.status !== BATCH_STATUS.notHere && result.status !== BATCH_STATUS.heldUp) return result;
+        if (flags !== 0) throw new EraftError('ERAFT_UNAVAILABLE', 'the keys cannot be had at the moment: call again');
+      } catch (error) {
+        if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
+      }
+      leftMs = Math.max(1, Math.ceil(deadline - this.#clock.now()));
     }
   }
 
@@ -184,12 +200,12 @@ export class IdempotentWriter implements Requester {
 }
 
 /** The same write always gives the same bytes. */
-function frameOfWrite({ operations, when }: Write): Buffer {
+function frameOfWrite({ operations, when }: Write, flags: number): Buffer {
   const scratch = new CommandScratch();
   const parts = operations.length + when.length;
-  if (parts > 1) scratch.add(COMMAND.transact, 0, parts, NOTHING);
+  if (parts > 1) scratch.add(COMMAND.transact, flags, parts, NOTHING);
   for (const condition of when) addCondition(scratch, condition);
-  for (const operation of operations) addOperation(scratch, operation);
+  for (const operation of operations) addOperation(scratch, operation, parts > 1 ? 0 : flags);
   const headers = scratch.headers;
   const frame = emptyWriteFrame(headers, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headers);
@@ -204,15 +220,9 @@ function addCondition(scratch: CommandScratch, condition: Condition): void {
   else scratch.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
 }
 
-function addOperation(scratch: CommandScratch, operation: Operation): void {
+function addOperation(scratch: CommandScratch, operation: Operation, flags: number): void {
   const { kind, key, value, number } = operationCommand(operation);
-  scratch.add(kind, 0, 0, key, value, number);
-}
-
-function keyOf(operation: Operation): Bytes {
-  if ('put' in operation) return operation.put;
-  if ('append' in operation) return operation.append;
-  return 'delete' in operation ? operation.delete : operation.increment;
+  scratch.add(kind, flags, 0, key, value, number);
 }
 
 function outcomeOf(result: ResultReader, write: Write): Outcome {
@@ -223,13 +233,6 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
     const text =
       'this Idempotency-Key belongs to a session of somebody else, nothing was written: use the keys of your own, from POST /v1/sessions';
     throw new HttpProblem(403, 'SESSION_FOREIGN', 'not-applied', text);
-  }
-  if (result.status === BATCH_STATUS.notHere) {
-    const keys = [...write.when.map(({ key }) => key), ...write.operations.map(keyOf)].map(shown);
-    const text =
-      `the session of this Idempotency-Key is in another shard than ${keys.slice(0, 3).join(', ')}, nothing was written: ` +
-      'open one with POST /v1/sessions?key=…, and have each write stay in one shard';
-    throw new EraftError('ERAFT_CROSS_SHARD', text);
   }
   if (result.status === BATCH_STATUS.gap) {
     const text = `an earlier key of this session was never used; the next one ends in ${result.lastSequence + 1}`;

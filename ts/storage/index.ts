@@ -40,6 +40,7 @@ export {
   ANSWER_HEADER_BYTES,
   FRAME_HEADER_BYTES,
   type GroupPlace,
+  type OpenLoan,
   PEEK,
   RESULT_RECORD_HEADER_BYTES,
   type StateMachine,

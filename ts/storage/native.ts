@@ -13,6 +13,7 @@ export type {
   EngineDurable,
   EngineGroup,
   EngineIdentity,
+  EngineLoan,
   EngineOptions,
   EnginePlace,
   EngineRemoved,

@@ -1,4 +1,4 @@
-import { type Engine, type EnginePlace, eraftError } from './native.js';
+import { type Engine, type EngineLoan, type EnginePlace, eraftError } from './native.js';
 
 /** Head of one record in what `results` writes: index u64, term u64, batches u32, bytes u32, group u32, zero u32. */
 export const RESULT_RECORD_HEADER_BYTES = 32;
@@ -15,6 +15,9 @@ export const PEEK = { absent: -1, notInMemory: -2, needsRoom: -3 } as const;
  * cluster's own, and no client's. `bytes`: what they take on disk, about.
  */
 export type GroupPlace = Readonly<EnginePlace>;
+
+/** Keys from `first` to `last` that the group `home` has borrowed. */
+export type OpenLoan = Readonly<EngineLoan>;
 
 /**
  * What the log says, applied. Calls are made for a whole turn, not for a command.
@@ -75,6 +78,8 @@ export interface StateMachine {
   cluster(group: number): string;
   /** Which keys the group has; null: it has no state here, or has applied nothing yet. Allocates. */
   place(group: number): GroupPlace | null;
+  /** What the group has lent and borrowed, as applied. Allocates. */
+  loans(group: number): OpenLoan[];
   /** The last applied index that is on disk: what `LogStore.truncate` may reach. */
   flushed(group: number): number;
   /** Starts a flush in the background; `Progress.flushRuns` counts those done. */
@@ -212,6 +217,14 @@ export class NativeStateMachine implements StateMachine {
   place(group: number): GroupPlace | null {
     try {
       return this.#engine.place(group);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  loans(group: number): OpenLoan[] {
+    try {
+      return this.#engine.loans(group);
     } catch (thrown) {
       throw eraftError(thrown);
     }

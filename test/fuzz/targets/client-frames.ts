@@ -19,6 +19,14 @@ import {
 import { decodeCloseView, decodeHello, encodeCloseView, encodeHello } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
+import {
+  decodeBatchKeys,
+  decodeBatchKind,
+  decodeParcelHead,
+  decodeWishes,
+  emptyParcel,
+  encodeWishes,
+} from '../../../ts/proto/loans.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
 import { decodeReadHead, decodeReadKeys, ReadScratch } from '../../../ts/proto/read-batch.js';
@@ -84,6 +92,12 @@ export const CLIENT_FRAMES: Target = {
     decode: (body) => ({ head: decodeBatchHead(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
     check: ({ head, commands }) => assert.equal(commands.length, head.headers),
   }),
+  'batch-keys': {
+    samples: WRITES.map(frameBody),
+    decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)]],
+  },
+  wishes: { samples: [encodeWishes(['a', 'key'], () => true)], decode: decodeWishes },
+  'parcel-head': { samples: [emptyParcel('name')], decode: decodeParcelHead },
   'read-head': { samples: [frameBody(readFrame([A]))], decode: decodeReadHead },
   'read-keys': clientFrame(decodeReadKeys, readFrame, [A, M, Buffer.from(ID)]),
   'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * code: the number of an error in docs/errors.md. outcome: 0 none, 1 not applied, 2 unknown.
+ * code: the number of an error in docs/errors.md. outcome: 0 none, 1 not applied, 2 unknown. shard: whose keys a wide batch could not get.
  */
 export class ErrorReply {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -64,8 +64,13 @@ bytesMax():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
+shard():number {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+}
+
 static startErrorReply(builder:flatbuffers.Builder) {
-  builder.startObject(7);
+  builder.startObject(8);
 }
 
 static addCode(builder:flatbuffers.Builder, code:number) {
@@ -96,12 +101,16 @@ static addBytesMax(builder:flatbuffers.Builder, bytesMax:bigint) {
   builder.addFieldInt64(6, bytesMax, BigInt('0'));
 }
 
+static addShard(builder:flatbuffers.Builder, shard:number) {
+  builder.addFieldInt32(7, shard, 0);
+}
+
 static endErrorReply(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createErrorReply(builder:flatbuffers.Builder, code:number, outcome:number, messageOffset:flatbuffers.Offset, leader:number, leaderAddressOffset:flatbuffers.Offset, bytes:bigint, bytesMax:bigint):flatbuffers.Offset {
+static createErrorReply(builder:flatbuffers.Builder, code:number, outcome:number, messageOffset:flatbuffers.Offset, leader:number, leaderAddressOffset:flatbuffers.Offset, bytes:bigint, bytesMax:bigint, shard:number):flatbuffers.Offset {
   ErrorReply.startErrorReply(builder);
   ErrorReply.addCode(builder, code);
   ErrorReply.addOutcome(builder, outcome);
@@ -110,6 +119,7 @@ static createErrorReply(builder:flatbuffers.Builder, code:number, outcome:number
   ErrorReply.addLeaderAddress(builder, leaderAddressOffset);
   ErrorReply.addBytes(builder, bytes);
   ErrorReply.addBytesMax(builder, bytesMax);
+  ErrorReply.addShard(builder, shard);
   return ErrorReply.endErrorReply(builder);
 }
 }

@@ -13,6 +13,7 @@ import * as flatbuffers from 'flatbuffers';
  *       19 absent, then operations of the kinds 1 to 4.
  * flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
  *        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed, bit 4 = fenced (redis).
+ *        bit 5 = wide: its keys may be of any group (kinds 1 to 4, 6, 8, 14; all commands of a batch or none).
  * parts: how many part headers follow, of transact (at least 1) and redis; 0 elsewhere.
  * number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
  *         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
@@ -32,6 +33,7 @@ import * as flatbuffers from 'flatbuffers';
  *        read, and written.
  * users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
  *        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
+ * 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Loans".
  */
 export class CommandHeader {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -22,7 +22,8 @@ import * as flatbuffers from 'flatbuffers';
  *         0 no such key or holder. lock, renew: the token, 0 = not held.
  * keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
  * | group u32 | cluster, 16 bytes | the key behind the group's last … |.
- * redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, or 2 (undone) with the reason.
+ * redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, 2 (undone) with the reason,
+ * or 3 (undone) with a key that is elsewhere, and has to be named as a part.
  */
 export class CommandResult {
   bb: flatbuffers.ByteBuffer|null = null;

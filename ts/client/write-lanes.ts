@@ -1,0 +1,170 @@
+// Writes over several shards. Each goes whole to one group, its home, by a pipeline beside that of the group's plain writes: a lane.
+//
+// SAFETY: the writes to a key keep their order, although they take different ways.
+// Claim:   a write is given to a pipeline only when each earlier one with one of its keys is answered, or is in that same pipeline.
+// Why:     what is in a lane or waits is known by its keys. Plain writes are too many for that: a write enters a lane when all earlier
+//          plain ones to its shards are answered. Keys with the same hash count as one, which only adds order.
+// Checked: test/scenarios/shards/transaction-order.test.ts
+import type { Bytes } from '../base/bytes.js';
+import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
+import { Pipelines } from './pipelines.js';
+import { overlap, type Range } from './range.js';
+import type { Shard, Shards } from './shards.js';
+import type { WriteCall } from './write-call.js';
+import type { Command } from './write-intake.js';
+import type { LooseWrite } from './write-parcel.js';
+import type { WritePipeline } from './write-pipeline.js';
+
+/** A shard that has held up a lane is for so long the home of all that needs it. Then those hold up only each other. */
+const APART_MS = 10_000;
+
+const { put, append, increment, transact, touch, redis } = COMMAND;
+const MAY_BE_WIDE: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
+
+/** Where the keys of a write are. */
+export interface Footprint {
+  readonly hashes: readonly number[];
+  readonly shards: readonly Shard[];
+  /** Where it goes if nothing speaks against it. All clients choose alike, so that writes to the same keys meet and share their loans. */
+  readonly home: Shard;
+}
+
+export function footprintOf(map: Shards, commands: readonly Command[]): Footprint {
+  const hashes: number[] = [];
+  const shards: Shard[] = [];
+  for (const { key } of commands) {
+    if (key.length === 0) continue;
+    const shard = map.of(key);
+    hashes.push(hashOf(key));
+    if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
+  }
+  const [first = map.of('')] = shards;
+  const isChosen = commands[0]?.kind !== COMMAND.transact;
+  return { hashes, shards, home: isChosen ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
+}
+
+/** FNV-1a of its bytes, as a small integer. */
+function hashOf(key: Bytes): number {
+  let hash = 0x811c9dc5;
+  for (let i = 0; i < key.length; i++) {
+    const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
+    if (byte > 0x7f && typeof key === 'string') return hashOf(Buffer.from(key));
+    hash = Math.imul(hash ^ byte, 0x01000193);
+  }
+  return hash >>> 2;
+}
+
+interface Placed extends Footprint {
+  readonly call: WriteCall;
+  readonly lane: WritePipeline;
+}
+
+export class WriteLanes {
+  readonly pipelines: Pipelines<WritePipeline>;
+  /** In order. Those that are done go now and then. */
+  #placed: Placed[] = [];
+  readonly #byKey = new Map<number, Placed[]>();
+  /** Of writes that wait. */
+  readonly #waitingKeys = new Set<number>();
+  readonly #waitingShards = new Map<number, Shard>();
+  #waitingRanges: Range[] = [];
+  /** Until when, by group. */
+  readonly #apart = new Map<number, number>();
+
+  constructor(open: (shard: Shard) => WritePipeline) {
+    this.pipelines = new Pipelines((shard) => open({ ...shard, neighbour: 0 })); // a home stays one, however it splits
+  }
+
+  /** Must plain writes ask here? */
+  get isInUse(): boolean {
+    return this.#placed.length > 0 || this.hasWaiting;
+  }
+
+  get hasWaiting(): boolean {
+    return this.#waitingKeys.size + this.#waitingRanges.length > 0;
+  }
+
+  /** The home of the lane that this write has to take. */
+  wayOf({ hashes, shards, home }: Footprint, kind: number, now: number): Shard | 'plain' | 'wait' {
+    if (this.#waitingRanges.some((range) => shards.some((shard) => overlap(range, shard)))) return 'wait';
+    let lane: WritePipeline | undefined;
+    for (const hash of hashes) {
+      const before = this.#openOf(hash)?.at(-1)?.lane ?? lane;
+      if (this.#waitingKeys.has(hash) || (lane !== undefined && before !== lane)) return 'wait';
+      lane = before;
+    }
+    const apart =
+      this.#apart.size === 0 ? undefined : shards.find(({ group }) => now < (this.#apart.get(group) ?? now));
+    if (lane === undefined) return shards.length > 1 ? (apart ?? home) : 'plain';
+    if (lane.silence.isLong(now) || (apart !== undefined && apart.group !== lane.group)) return 'wait';
+    // A plain write follows a wide one, but not its likes: they would never find back.
+    const isWide = (placed: Placed): boolean => placed.shards.length > 1 && !placed.call.done;
+    const follows = (): boolean => MAY_BE_WIDE.has(kind) && hashes.some((hash) => this.#byKey.get(hash)?.some(isWide));
+    return shards.length > 1 || follows() ? lane.shard : 'wait';
+  }
+
+  #openOf(hash: number): Placed[] | undefined {
+    const placed = this.#byKey.get(hash);
+    while (placed?.at(-1)?.call.done === true) placed.pop();
+    return placed;
+  }
+
+  /** @throws EraftError, TypeError: nothing was kept of it then */
+  put(lane: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, home }: Footprint): void {
+    lane.put(call, withWidth(commands, COMMAND_FLAG.wide));
+    this.#note({ hashes, shards, home, call, lane });
+  }
+
+  #note(placed: Placed): void {
+    this.#placed.push(placed);
+    for (const hash of placed.hashes) if (!this.#byKey.get(hash)?.push(placed)) this.#byKey.set(hash, [placed]);
+  }
+
+  /** Later writes with one of its keys wait behind it. */
+  noteWaiting({ hashes, shards }: Footprint): void {
+    for (const hash of hashes) this.#waitingKeys.add(hash);
+    for (const shard of shards) this.#waitingShards.set(shard.group, shard);
+  }
+
+  /** Must a deletion in this shard wait? Then later writes there wait behind it. */
+  holdsDeletion(shard: Shard): boolean {
+    const meets = (ranges: Iterable<Range>): boolean => [...ranges].some((range) => overlap(range, shard));
+    if (meets(this.#waitingRanges)) return true;
+    const waits =
+      meets(this.#waitingShards.values()) || this.#placed.some(({ call, shards }) => !call.done && meets(shards));
+    if (waits) this.#waitingRanges.push(shard);
+    return waits;
+  }
+
+  /** All that wait are about to ask anew, in order. */
+  clearWaiting(): void {
+    this.#waitingKeys.clear();
+    this.#waitingShards.clear();
+    this.#waitingRanges = [];
+  }
+
+  /** These have left their lane, as it cannot get the keys of `group`. Returns them as they were called. */
+  takeBack(loose: readonly LooseWrite[], group: number, now: number): LooseWrite[] {
+    const calls = new Set(loose.map(({ call }) => call));
+    this.#keep(this.#placed.filter(({ call }) => !call.done && !calls.has(call)));
+    this.#apart.set(group, now + APART_MS);
+    return loose.map(({ call, commands }) => ({ call, commands: withWidth(commands, 0) }));
+  }
+
+  /** Forgets what is answered, when that is worth it. */
+  sweep(): void {
+    if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => !call.done));
+  }
+
+  #keep(kept: readonly Placed[]): void {
+    this.#placed = [];
+    this.#byKey.clear();
+    for (const placed of kept) this.#note(placed);
+  }
+}
+
+function withWidth<C extends Command>(commands: readonly C[], flag: number): C[] {
+  return commands.map((command, i) =>
+    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.wide) | flag },
+  );
+}

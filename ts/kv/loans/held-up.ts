@@ -1,0 +1,114 @@
+// Reads and writes that the state machine has refused, as a key is lent. They are tried again when it is back, before it is lent anew.
+import { COMMAND, decodeBatchHead, decodeCommands } from '../../proto/command-batch.js';
+import { decodeError } from '../../proto/control-frames.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { textOf } from '../../proto/loans.js';
+import { decodeReadKeys } from '../../proto/read-batch.js';
+import { BATCH_STATUS } from '../../proto/result-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
+import { copyOf } from '../../proto/table.js';
+import type { Pending } from '../pending.js';
+import { Claim, type KeyRange } from './claims.js';
+import type { LoanParts } from './parts.js';
+import { statusIn } from './steps.js';
+
+/** Then its sender hears the refusal, and asks again: loans wait behind it, which may have nothing to do with the one that is stuck. */
+const WAIT_MS_MAX = 400;
+
+interface Waiting {
+  readonly claim: Claim;
+  readonly session: number;
+  readonly since: number;
+  readonly refusal: Uint8Array;
+}
+
+export class HeldUp {
+  readonly #parts: LoanParts;
+  readonly #waiting = new Map<Pending, Waiting>();
+  /** The last of each session. Those that follow it meet a gap, and wait behind it. */
+  readonly #sessions = new Map<number, Claim>();
+
+  constructor(parts: LoanParts) {
+    this.#parts = parts;
+  }
+
+  get isIdle(): boolean {
+    return this.#waiting.size === 0;
+  }
+
+  /** The request is about to be served. Keeps a copy until it is answered. */
+  watch(frame: Uint8Array, pending: Pending): void {
+    if (pending.divert !== null) return; // its second try
+    const copy = copyOf(frame, 0, frame.length);
+    pending.divert = (answer) => this.#isHeldUp(copy, answer) && this.#wait(copy, pending, answer);
+  }
+
+  #isHeldUp(frame: Uint8Array, answer: Uint8Array): boolean {
+    if (answer[0] === FRAME.error) return decodeError(frameBody(answer)).code === 'ERAFT_KEY_LENT';
+    const status = statusIn(answer);
+    return status === BATCH_STATUS.heldUp || (status === BATCH_STATUS.gap && this.#sessions.has(sessionOf(frame)));
+  }
+
+  #wait(frame: Uint8Array, pending: Pending, refusal: Uint8Array): boolean {
+    const { context, claims, gauge, group } = this.#parts;
+    if (!group.isCurrent || !pending.moveTo(gauge)) return false;
+    const [claim, session] = [claimOf(frame), sessionOf(frame)];
+    this.#waiting.set(pending, {
+      claim,
+      session,
+      since: context.clock.now(),
+      refusal: copyOf(refusal, 0, refusal.length),
+    });
+    pending.fate = 'held';
+    pending.waitsFor = 'a transaction over several shards holds some of the keys';
+    pending.divert = () => {
+      this.#end(pending);
+      return false;
+    };
+    claim.onTurn = () => {
+      context.again(frame, pending);
+      if (pending.isWrite) claims.leave(claim); // the log keeps the order
+    };
+    const isFree = claims.enter(claim, this.#sessions.get(session));
+    if (session !== 0) this.#sessions.set(session, claim);
+    if (isFree) claim.onTurn();
+    return true;
+  }
+
+  #end(pending: Pending): void {
+    const waiting = this.#waiting.get(pending);
+    if (waiting === undefined) return;
+    this.#waiting.delete(pending);
+    if (this.#sessions.get(waiting.session) === waiting.claim) this.#sessions.delete(waiting.session);
+    this.#parts.claims.leave(waiting.claim);
+  }
+
+  sweep(now: number): void {
+    for (const [pending, { since, claim, refusal }] of this.#waiting) {
+      if (now - since < WAIT_MS_MAX) return;
+      if (claim.before.size > 0) pending.reply(refusal);
+      this.#end(pending);
+    }
+  }
+}
+
+function sessionOf(frame: Uint8Array): number {
+  return frame[0] === FRAME.write ? decodeBatchHead(frameBody(frame)).session : 0;
+}
+
+function claimOf(frame: Uint8Array): Claim {
+  const body = frameBody(frame);
+  const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [textOf(first), textOf(end)];
+  if (frame[0] === FRAME.read) return new Claim(false, decodeReadKeys(body).map(textOf).sort());
+  if (frame[0] === FRAME.scan) {
+    const { first, end } = decodeScanRequest(body);
+    return new Claim(false, [], [rangeOf(first, end)]);
+  }
+  const commands = decodeCommands(body);
+  const ranges = commands.filter(({ kind }) => kind === COMMAND.deleteRange);
+  return new Claim(
+    false,
+    commands.map(({ key }) => textOf(key)).sort(),
+    ranges.map(({ key, value }) => rangeOf(key, value)),
+  );
+}

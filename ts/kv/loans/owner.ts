@@ -1,0 +1,131 @@
+// The owner's side: lends keys, each loan in its turn.
+import { EraftError } from '../../base/errors.js';
+import type { DecodedCommand } from '../../proto/command-batch.js';
+import { decodeParcelHead, decodeWishes, LEND } from '../../proto/loans.js';
+import { copyOf } from '../../proto/table.js';
+import type { Pending } from '../pending.js';
+import { Claim } from './claims.js';
+import { type LoanParts, proposesIn } from './parts.js';
+import { answerIn, parcelIn } from './steps.js';
+
+export interface Pause {
+  end(): void;
+}
+
+export class Owner {
+  readonly #parts: LoanParts;
+  readonly #asked = new Map<Pending, Claim>();
+  /** By name, each with an index at which the state machine has it. */
+  readonly #lent = new Map<string, { readonly claim: Claim; readonly index: number }>();
+  /** Each with whom to tell, until that is done. */
+  readonly #pauses = new Map<Pause, (() => void) | null>();
+  /** The last lend: until it is in a record, and that record. */
+  #gathered: Pending | null = null;
+  #index = 0;
+
+  constructor(parts: LoanParts) {
+    this.#parts = parts;
+  }
+
+  get isIdle(): boolean {
+    return this.#asked.size + this.#lent.size === 0 && this.#isApplied;
+  }
+
+  get #isApplied(): boolean {
+    return this.#gathered === null && this.#parts.group.applier.applied >= this.#index;
+  }
+
+  lend(frame: Uint8Array, pending: Pending, { flags, value }: DecodedCommand): void {
+    const { claims, group } = this.#parts;
+    const claim = new Claim(true, decodeWishes(value));
+    this.#asked.set(pending, claim);
+    pending.divert = (answer) => {
+      const parcel = parcelIn(answerIn(answer));
+      if (this.#asked.delete(pending) && parcel !== undefined)
+        this.#lent.set(parcel.name, { claim, index: group.applier.target });
+      else claims.leave(claim);
+      return false;
+    };
+    if (claims.enter(claim) || flags === LEND.rest) this.#propose(frame, pending);
+    else if (flags === LEND.atOnce) refuse(pending);
+    else {
+      const copy = copyOf(frame, 0, frame.length);
+      claim.onTurn = () => this.#propose(copy, pending);
+    }
+  }
+
+  #propose(frame: Uint8Array, pending: Pending): void {
+    const { group, writes } = this.#parts;
+    if (this.#pauses.size > 0 || !proposesIn(group) || pending.abandoned()) refuse(pending);
+    else if (writes.take(frame, pending)) this.#gathered = pending;
+  }
+
+  takeBack(frame: Uint8Array, pending: Pending, { value, number }: DecodedCommand): void {
+    const { name, count } = decodeParcelHead(value);
+    pending.divert = (answer) => {
+      if (count === 0 && typeof answerIn(answer) !== 'string') this.#end(name);
+      return false;
+    };
+    this.#parts.group.raiseRevision(number);
+    this.#parts.writes.take(frame, pending);
+  }
+
+  #end(name: string): void {
+    const loan = this.#lent.get(name);
+    this.#lent.delete(name);
+    if (loan !== undefined) this.#parts.claims.leave(loan.claim);
+  }
+
+  /** These are in the log up to `index`, or never will be. */
+  onProposed(index: number, waiters: readonly Pending[]): void {
+    if (this.#gathered === null || !waiters.includes(this.#gathered)) return;
+    this.#gathered = null;
+    this.#index = index;
+  }
+
+  /** Forgets loans that the state machine has no more, as after a split. */
+  sweep(open: ReadonlyMap<string, unknown>): void {
+    const { applied } = this.#parts.group.applier;
+    for (const [name, { index }] of this.#lent) if (index <= applied && !open.has(name)) this.#end(name);
+    for (const pending of this.#asked.keys()) if (pending.abandoned()) refuse(pending);
+  }
+
+  /** It leads no more. Those that waited are refused. */
+  stop(): void {
+    const asked = [...this.#asked];
+    this.#asked.clear();
+    for (const [pending] of asked) if (pending.fate === 'held') refuse(pending);
+    for (const [, claim] of asked) this.#parts.claims.leave(claim);
+    for (const name of this.#lent.keys()) this.#end(name);
+    this.#index = 0;
+  }
+
+  pause(onDrained: () => void): Pause {
+    const pause = { end: () => void this.#pauses.delete(pause) };
+    this.#pauses.set(pause, onDrained);
+    this.onApplied();
+    return pause;
+  }
+
+  onApplied(): void {
+    if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
+    const { context, group } = this.#parts;
+    if (!group.isCurrent || group.isStopped) return;
+    if (this.#isApplied && context.machine.loans(group.id).every(({ home }) => home === group.id)) {
+      for (const [pause, onDrained] of this.#pauses) {
+        this.#pauses.set(pause, null);
+        onDrained?.();
+      }
+    } else if (!group.applier.isIdle) {
+      group.demandApply();
+      group.wake();
+    }
+  }
+}
+
+const TAKEN = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be had at the moment');
+
+/** Between nodes, and an everyday matter: it is not counted. */
+export function refuse(pending: Pending): void {
+  pending.fail(TAKEN);
+}

@@ -1,0 +1,73 @@
+// One step of a loan: a write of this node to some group, and what comes of it.
+import { loneCommandFrame, stampRequest } from '../../proto/command-batch.js';
+import { decodeError } from '../../proto/control-frames.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { bytesOf, decodeParcelHead } from '../../proto/loans.js';
+import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import type { KvContext } from '../context.js';
+import type { Requester } from '../requester.js';
+
+export interface Step {
+  readonly kind: number;
+  readonly flags?: number;
+  readonly key?: string;
+  readonly value: Uint8Array;
+  readonly number?: number;
+}
+
+export interface Done {
+  readonly revision: number;
+  readonly bytes: Uint8Array;
+}
+
+/** `refused`: it has not happened, and never will. */
+export type Answer = Done | 'refused' | 'unknown';
+
+/** How long a step may take, and how long a transaction tries to get the keys of one shard. */
+export function patienceMs({ host }: KvContext): number {
+  return Math.max(1_000, host.electionTimeoutMs);
+}
+
+export function frameOfStep(group: number, { kind, key = '', ...rest }: Step): Buffer {
+  return loneCommandFrame(group, kind, bytesOf(key), rest);
+}
+
+/** To the leader of the group, wherever that is. `then` is called once, perhaps before this returns. */
+export function send(context: KvContext, group: number, step: Step, then: (answer: Answer) => void): void {
+  const frame = frameOfStep(group, step);
+  stampRequest(frame, FRAME.write, 0, patienceMs(context), group);
+  context.ask(frame, listener(then));
+}
+
+export function listener(then: (answer: Answer) => void): Requester {
+  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : then(answerIn(frame))) };
+}
+
+export function answerIn(frame: Uint8Array): Answer {
+  try {
+    if (frame[0] === FRAME.error)
+      return decodeError(frameBody(frame)).outcome === 'not-applied' ? 'refused' : 'unknown';
+    const result = new ResultReader(frameBody(frame));
+    if (result.status !== BATCH_STATUS.applied || !result.next() || result.commandStatus !== COMMAND_STATUS.ok)
+      return 'refused';
+    return result.leftOut ? 'unknown' : { revision: result.revision, bytes: result.copyValue() };
+  } catch {
+    return 'unknown'; // no honest node answers so
+  }
+}
+
+export type Parcel = Done & ReturnType<typeof decodeParcelHead>;
+
+/** What a lend or a release has answered. */
+export function parcelIn(answer: Answer): Parcel | undefined {
+  try {
+    return typeof answer === 'string' ? undefined : { ...answer, ...decodeParcelHead(answer.bytes) };
+  } catch {
+    return undefined;
+  }
+}
+
+/** Of the ResultBatch in this answer; undefined: it is something else. */
+export function statusIn(frame: Uint8Array): number | undefined {
+  return frame[0] === FRAME.written ? ResultReader.statusOf(frameBody(frame)) : undefined;
+}
