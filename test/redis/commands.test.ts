@@ -110,7 +110,7 @@ doorTest('keyspace notifications tell of writes through any door, and of expiry'
   assert.deepEqual(await next, ['__keyspace@0__:d del']);
 });
 
-doorTest('a split store serves all but what needs two shards at one moment', async ({ redis, another, store }) => {
+doorTest('a split store serves the same commands, transactions and scripts', async ({ redis, another, store }) => {
   const keys = [...'abcdefghijklmnopqrstuvwxyz'];
   const subscriber = another();
   await subscriber.subscribe('news');
@@ -120,12 +120,24 @@ doorTest('a split store serves all but what needs two shards at one moment', asy
   assert.equal(await redis.exists(keys), 26);
   assert.deepEqual(await redis.keys('[k-n]'), [...'klmn']);
   assert.deepEqual((await redis.scanStream({ count: 5 }).toArray()).flat(), keys);
-  await assert.rejects(redis.mset('a', 1, 'z', 1), /CROSSSLOT/);
-  await assert.rejects(redis.multi().set('a', 1).set('z', 1).exec(), /CROSSSLOT/);
-  await assert.rejects(redis.eval("redis.call('set', 'a', 1) redis.pcall('set', 'z', 1)", 1, 'a'), /CROSSSLOT/);
-  assert.deepEqual(await redis.mget('a', 'z'), ['a', 'z']);
+  await redis.mset('a', 1, 'z', 1);
+  assert.deepEqual(await redis.multi().incr('a').get('b').incr('z').exec(), [
+    [null, 2],
+    [null, 'b'],
+    [null, 2],
+  ]);
+  await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
+  assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
+  await redis.expire('b', 1_000);
+  for (const isChanged of [false, true]) {
+    await redis.watch('b');
+    if (isChanged) await another().expire('b', 2_000);
+    assert.equal((await redis.multi().incr('z').exec()) === null, isChanged);
+  }
+  await redis.rename('b', 'y');
+  assert.deepEqual([await redis.mget('b', 'y'), Math.round((await redis.ttl('y')) / 1_000)], [[null, 'b'], 2]);
   const news = heard(subscriber, 2);
-  await redis.multi().set('z', 1).publish('news', '1').exec();
+  await redis.multi().set('a', 1).set('z', 1).publish('news', '1').exec();
   await redis.publish('news', '2');
   assert.deepEqual((await news).sort(), ['news 1', 'news 2']);
   await store.cluster.split('t');

@@ -7,8 +7,6 @@ import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/idempotent-writer.js';
 import { FakeCluster } from '../client/fake-cluster.js';
 
-const KEY = Buffer.from('k');
-
 function opened(): { cluster: FakeCluster; writer: IdempotentWriter } {
   const cluster = new FakeCluster();
   return { cluster, writer: new IdempotentWriter({ handle: (frame, from) => from.reply(cluster.handle(frame)) }) };
@@ -42,21 +40,6 @@ test('a session without a key works before and after the first split', async () 
   cluster.split('m');
   const after = await writer.register(undefined, 1_000);
   await increment(writer, `${after}-1`);
-});
-
-test('when the key has gone to another shard, repetitions are still answered, and new writes refused', async () => {
-  const { cluster, writer } = opened();
-  const session = await writer.register(undefined, 1_000);
-  const first = await increment(writer, `${session}-1`);
-  cluster.split('m');
-  assert.deepEqual(await increment(writer, `${session}-1`), first);
-  await assert.rejects(increment(writer, `${session}-2`), (error: Error & { code?: string; outcome?: string }) => {
-    assert.deepEqual([error.code, error.outcome], ['ERAFT_CROSS_SHARD', 'not-applied']);
-    assert.match(error.message, /"k".*POST \/v1\/sessions\?key=/);
-    return true;
-  });
-  const other = await writer.register(KEY, 1_000);
-  assert.deepEqual(await increment(writer, `${other}-1`), { ok: true, revision: cluster.revisionOf('k'), value: 2 });
 });
 
 test('a session of a group that is nowhere, as after a restore, has expired', async () => {

@@ -19,6 +19,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_HISTORY_LOST: 'watch anew with the option initial, which begins with the keys as they are',
   ERAFT_LOCK_TAKEN: 'wait longer, or call again later',
   ERAFT_LOCK_LOST: 'stop what the lock protects, and take it again',
+  ERAFT_KEY_LENT: 'call again',
   ERAFT_KEY_EMPTY: 'use a key of 1 to 4096 bytes',
   ERAFT_KEY_TOO_LARGE: 'use a shorter key',
   ERAFT_VALUE_TOO_LARGE: 'split the value over several keys',
@@ -30,7 +31,6 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_VERSION: 'install the version that the message names, or update the older side',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the list of peers. If the cluster was replaced by a new one, connect a new client. After a restore, restore every replica from the same backup',
-  ERAFT_KEY_LENT: 'call again',
   ERAFT_CROSS_SHARD: 'make single calls, or choose keys that are in one shard',
   ERAFT_UNAUTHENTICATED:
     'give a valid token (token, --token-file, ERAFT_TOKEN). An administrator makes one with eraft user token',

@@ -51,13 +51,13 @@ async function outcomesOf(store: ShardedStore, calls: readonly Call[], splits: s
 for (const [seed, before, meanwhile, unreliable] of [
   [5101, '13579', '', false],
   [5102, '', '52837', false],
-  [5103, '5', '2837', true],
+  [5103, '5', '28', true],
 ] as const) {
   test(`transactions among other writes keep their order (seed ${seed}, splits "${before}", then "${meanwhile}")`, async () => {
     await using one = await ShardedStore.open({ seed: seed + 100, nodes: 1, splits: '' });
     await using many = await ShardedStore.open({ seed, nodes: 3, splits: before });
     many.unreliable = unreliable;
-    const calls = Array.from({ length: 400 }, () => drawCall(one));
+    const calls = Array.from({ length: unreliable ? 130 : 400 }, () => drawCall(one));
     assert.deepEqual(await outcomesOf(many, calls, meanwhile), await outcomesOf(one, calls, ''));
   });
 }

@@ -169,6 +169,15 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["n"]),
         &list(&["incr", "n"]),
     ]); // behind its fences
+    let name = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0"; // of the lend below, with revision 119
+    let parcel = &[
+        name,
+        "\0\0\0\0\0\0\0\0\x01\0\0\0",
+        "\x02\0\x01\0\x01\0\0\0",
+        "\x01\0\0\0\0\0\0\0",
+        "for everw1",
+    ]
+    .concat();
     vec![
         batch_of(0, &[(REGISTER, 0, "", "", 0)]),
         batch_of(0, &[(USERS, 0, "", "{}", 0)]),
@@ -229,6 +238,11 @@ pub(crate) fn sample_batches() -> Samples {
                 (UNCHANGED, 0, "t", claim, 0),
             ],
         ),
+        batch_of(0, &[(LEND, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
+        batch_of(0, &[(BORROW, 0, "", parcel, 1)]),
+        batch_of(0, &[(RELEASE, 0, "", name, 0)]),
+        batch_of(0, &[(RETURN, 0, "w", parcel, 0)]),
+        batch_of(0, &[(FORGET, 0, "", claim, 0)]),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Fuzzers of the store's rows, and of a small store that gets any batch, any read, and any row that a snapshot may bring.
 //!
 //! Reaches: drafts.rs history.rs keys.rs log_base.rs redis.rs sessions.rs state.rs Stored::decode decode_head decode_answer
-//! decode_applied
+//! decode_applied parcel.rs Item::decode Parcel::decode
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

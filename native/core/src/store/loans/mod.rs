@@ -23,8 +23,6 @@ mod wide;
 
 pub use ledger::OpenLoan;
 pub(super) use ledger::{BORROWED, LENT, Loans, is_loan_row};
-#[cfg(any(test, fuzzing))]
-pub(super) use parcel::Parcel;
 
 use super::StoreError;
 use super::burst::Burst;

@@ -140,7 +140,7 @@ pub(super) fn are_items(bytes: &[u8]) -> bool {
         && items(bytes).map(|item| item.bytes()).sum::<usize>() == bytes.len()
 }
 
-pub(in crate::store) struct Parcel<'p> {
+pub(super) struct Parcel<'p> {
     pub(super) name: Name,
     pub(super) number: u64,
     pub(super) count: u32,
@@ -148,7 +148,7 @@ pub(in crate::store) struct Parcel<'p> {
 }
 
 impl<'p> Parcel<'p> {
-    pub(in crate::store) fn decode(bytes: &'p [u8]) -> Option<Parcel<'p>> {
+    pub(super) fn decode(bytes: &'p [u8]) -> Option<Parcel<'p>> {
         let (&name, rest) = bytes.split_first_chunk()?;
         let (number, rest) = take_u64(rest)?;
         let (&count, items) = rest.split_first_chunk()?;
@@ -160,7 +160,7 @@ impl<'p> Parcel<'p> {
         })
     }
 
-    pub(in crate::store) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         [
             &self.name.0[..],
             &self.number.to_le_bytes(),
