@@ -188,6 +188,10 @@ export declare class Engine {
   expired(group: number, tag: number): void
   /** The log time before which no key of the group expires; Infinity: none ever does. */
   dueAt(group: number): number
+  /** Adds what the group has applied now to the views of a cut. */
+  pinCut(cut: number, group: number): void
+  /** Releases the views of a cut. Unknown ones are fine. */
+  closeCut(cut: number): void
   /** Releases a pinned view of scans. Unknown ones are fine. */
   closeView(view: number): void
   /**
@@ -221,10 +225,10 @@ export declare class Engine {
    */
   createSnapshot(group: number, tag: number): void
   /**
-   * Begins a snapshot of what is applied now for somebody who reads along: nothing of it is written here. Its number comes under
+   * Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: nothing of it is written here. Its number comes under
    * `tag`: u32.
    */
-  openStream(group: number, tag: number): void
+  openStream(group: number, cut: number, tag: number): void
   /** The next bytes of stream `stream`, under `tag`; none when that was all. */
   readStream(stream: number, tag: number): void
   /** Nobody reads it any more. A stream that stays open keeps what is overwritten meanwhile on the disk. */

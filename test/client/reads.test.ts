@@ -40,10 +40,10 @@ test('the reads of one turn are one batch for each way of reading', async () => 
   assert.deepEqual(
     link.sent.map((frame) => decodeReadHead(frameBody(frame))),
     [
-      { linearizable: true, noValues: false, minRevision: 0, keys: 6 },
-      { linearizable: true, noValues: true, minRevision: 0, keys: 2 },
-      { linearizable: false, noValues: false, minRevision: 0, keys: 1 },
-      { linearizable: true, noValues: false, minRevision: 3, keys: 1 },
+      { linearizable: true, ofCut: false, noValues: false, minRevision: 0, keys: 6 },
+      { linearizable: true, ofCut: false, noValues: true, minRevision: 0, keys: 2 },
+      { linearizable: false, ofCut: false, noValues: false, minRevision: 0, keys: 1 },
+      { linearizable: true, ofCut: false, noValues: false, minRevision: 3, keys: 1 },
     ],
   );
 });

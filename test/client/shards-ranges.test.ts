@@ -70,13 +70,8 @@ test('pages are never older than the one before, within a shard: revisions of di
   assert.deepEqual(asked, [3, 9, 3, 9]);
 });
 
-test('a scan with a snapshot stays in one shard, and shows its moment though that splits', async () => {
+test('a scan with a snapshot within one shard shows its moment though that splits', async () => {
   const b = await sharded(KEYS, 'm');
-  for (const o of [{}, { reverse: true }, { gt: 'a', lte: 'm' }]) {
-    const wrong = await collected(b, b.text.scan({ ...o, snapshot: true }));
-    assert.deepEqual(told(wrong), ['ERAFT_CROSS_SHARD', 'not-applied', false]);
-    assert.match(String(wrong.error), /at "m"/);
-  }
   limitPages(b, 1);
   const scan = b.text.scan({ lt: 'm', snapshot: true })[Symbol.asyncIterator]();
   assert.equal((await settled(b, scan.next())).value?.value?.key, 'a');

@@ -110,8 +110,8 @@ test('what needs several keys at one moment works within a shard, and is refused
   const b = await sharded(['a', 'b', 'y', 'z'], 'm');
   const both = [{ put: 'a', value: '' }, { delete: 'z' }];
   for (const when of ['on the way', 'at once']) {
-    const wrong = [b.kv.transact(both), b.kv.getMany(['a', 'z'])].map((call) => watch<unknown>(call));
-    const good = [b.kv.transact([{ put: 'a', value: '' }, { delete: 'b' }]), b.kv.getMany(['y', 'z'])];
+    const wrong = [b.kv.transact(both)].map((call) => watch<unknown>(call));
+    const good = [b.kv.transact([{ put: 'a', value: '' }, { delete: 'b' }]), b.kv.getMany(['a', 'z'])];
     await settled(b, Promise.allSettled(good));
     for (const call of wrong) {
       assert.deepEqual(told(call), ['ERAFT_CROSS_SHARD', 'not-applied', false], when);

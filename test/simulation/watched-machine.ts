@@ -67,6 +67,14 @@ export class WatchedMachine implements StateMachine {
     return this.#inner.dueAt(group);
   }
 
+  pinCut(cut: number, group: number): void {
+    this.#inner.pinCut(cut, group);
+  }
+
+  closeCut(cut: number): void {
+    this.#inner.closeCut(cut);
+  }
+
   closeView(view: number): void {
     this.#inner.closeView(view);
   }

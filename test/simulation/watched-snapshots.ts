@@ -34,8 +34,8 @@ export class WatchedSnapshots implements SnapshotStore {
     this.#watch.busy();
   }
 
-  openStream(group: number, tag: number): void {
-    this.#inner.openStream(group, tag);
+  openStream(group: number, cut: number, tag: number): void {
+    this.#inner.openStream(group, cut, tag);
     this.#watch.busy();
   }
 

@@ -28,7 +28,7 @@ const MANIFEST = {
 };
 
 /** Why keys cannot be read at one moment. */
-const TOO_WIDE = ['ERAFT_CROSS_SHARD', 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
+const TOO_WIDE = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
 /** Reads are linearizable, writes durable, and a batch is one transaction. Iterators have no snapshots. See docs/adapters.md. */
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {

@@ -183,3 +183,8 @@ export class Channel implements LinkEvents {
 export function isAboutReplica(error: EraftError): boolean {
   return error.code === 'ERAFT_FAILED' || error.code === 'ERAFT_CLOSED';
 }
+
+/** For a request whose answer is of no interest. */
+export function deafTo(answerKind: number): Awaiting {
+  return { answerKind, onAnswer: () => undefined, onRefused: () => undefined, onLost: () => undefined };
+}

@@ -52,8 +52,8 @@ export interface ScanOptions extends ReadOptions {
   /** Leaves the values away: they come back empty. */
   keysOnly?: boolean;
   /**
-   * All pages show one moment; fails with ERAFT_SNAPSHOT_LOST when it cannot be kept, and with ERAFT_CROSS_SHARD when the range goes
-   * beyond a shard. Without it, each page is of its own.
+   * All pages show one moment; fails with ERAFT_SNAPSHOT_LOST when it cannot be kept. Without it, each page is of its own.
+   * Over several shards, their writes wait a few milliseconds while it begins, and it is linearizable even if `stale` is asked for.
    */
   snapshot?: boolean;
 }
@@ -146,7 +146,7 @@ export type Decision<T> =
 export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entry<K, V>> extends AsyncDisposable {
   get(key: Bytes, o?: ReadOptions): Promise<V | undefined>;
   getEntry(key: Bytes, o?: ReadOptions): Promise<T | undefined>;
-  /** All of one moment. @throws ERAFT_CROSS_SHARD when they are in different shards */
+  /** All of one moment. Keys of several shards are read linearizably, even if `stale` is asked for. */
   getMany(keys: readonly Bytes[], o?: ReadOptions): Promise<(T | undefined)[]>;
   has(key: Bytes, o?: ReadOptions): Promise<boolean>;
   /** Each iteration starts anew. `pages()`: the same, page by page; `timeoutMs` is for each page. */

@@ -130,8 +130,8 @@ class Core implements ViewParts, CopyParts {
     const queueBytesMax = options.queueBytesMax ?? LINKED_DEFAULTS.queueBytesMax;
     this.shards = new Shards(parts);
     this.writes = new WriteRouter(parts, this.shards, { queueCommandsMax, queueBytesMax });
-    this.reads = new ReadRouter(parts, this.shards, { queueKeysMax: queueCommandsMax, queueBytesMax });
     this.singles = new SingleRequests(parts);
+    this.reads = new ReadRouter(parts, this.shards, this.singles, { queueKeysMax: queueCommandsMax, queueBytesMax });
     const ending = {
       onUp: () => undefined,
       onEnded: (reason: EraftError) => this.#end(reason),

@@ -1,6 +1,6 @@
 // From the point reads of a turn to batches that one group answers over one snapshot each, and back to their callers.
 //
-// A read may be sent as often as it takes. A call is never divided between batches, so getMany sees one moment.
+// A read may be sent as often as it takes. A call is never divided between batches, so it sees one moment of its shard.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -238,7 +238,7 @@ export class ReadPipeline implements ReadPlace {
     this.#lastRefusal = undefined;
     this.silence.end();
     this.#backoff.reset();
-    if (entries.leavesOut && batch.kind.flags !== READ_FLAG.noValues) this.#takeSome(batch, body);
+    if (entries.leavesOut && (batch.kind.flags & READ_FLAG.noValues) === 0) this.#takeSome(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     if (this.#gathering.length > 0) this.#parts.turn.touch();
   }
@@ -344,7 +344,7 @@ function sameKind(a: ReadKind, b: ReadKind): boolean {
   return a.consistency === b.consistency && a.minRevision === b.minRevision && a.flags === b.flags;
 }
 
-function answerTooLarge(bytes: number, bytesMax: number): EraftError {
+export function answerTooLarge(bytes: number, bytesMax: number): EraftError {
   const message = `the values have ${bytes} bytes or more, one answer has at most ${bytesMax}: ask for fewer keys`;
   return new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes, bytesMax });
 }

@@ -4,12 +4,14 @@ import { EraftError } from '../base/errors.js';
 import { ReadScratch } from '../proto/read-batch.js';
 import { Spares } from '../proto/scratch.js';
 import type { ChannelUser } from './channel.js';
-import { shardOfAll } from './cross-shard.js';
 import { Pipelines } from './pipelines.js';
 import type { ReadCall } from './read-call.js';
 import { type LooseRead, type ReadBacklog, type ReadKind, type ReadOwner, ReadPipeline } from './read-pipeline.js';
 import type { Shard, Shards } from './shards.js';
+import type { SingleRequests } from './single-request.js';
 import { Traffic } from './traffic.js';
+import { PartCall } from './wide-read.js';
+import { WideReads } from './wide-reads.js';
 import type { PipelineParts } from './write-pipeline.js';
 
 export interface ReadLimits {
@@ -31,10 +33,11 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   readonly #shards: Shards;
   readonly #limits: ReadLimits;
   readonly #pipelines: Pipelines<ReadPipeline>;
+  readonly #wide: WideReads;
   #strays: Strays[] = [];
   readonly #canSend = (): boolean => this.#parts.channel.isUp;
 
-  constructor(parts: PipelineParts, shards: Shards, limits: ReadLimits) {
+  constructor(parts: PipelineParts, shards: Shards, singles: SingleRequests, limits: ReadLimits) {
     const { channel } = parts;
     this.#parts = parts;
     this.#shards = shards;
@@ -44,26 +47,57 @@ export class ReadRouter implements ChannelUser, ReadOwner {
       () => channel.limits.inflightBatchesMax,
       () => shards.only === undefined,
     );
+    this.#wide = new WideReads(parts, shards, singles, (...read) => this.#submitTo(...read));
     shards.listen(() => this.#onMap());
   }
 
   /** Takes a read. @throws EraftError: nothing was kept of it then */
   submit(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void {
-    const { keys: waiting, bytes } = this.backlog;
+    const shard = this.#shardOf(keys);
+    if (shard !== undefined) this.#submitTo(shard, call, keys, kind, signal);
+    else {
+      this.#parts.pending.add(call, signal);
+      this.#wide.take(call, keys);
+    }
+  }
+
+  /** undefined: they are in several. */
+  #shardOf(keys: readonly Bytes[]): Shard | undefined {
+    const shards = this.#shards;
+    if (shards.only !== undefined) return shards.only;
+    const shard = shards.of(keys[0] ?? '');
+    for (let i = 1; i < keys.length; i++) if (shards.of(keys[i] ?? '').group !== shard.group) return undefined;
+    return shard;
+  }
+
+  #submitTo(
+    shard: Shard,
+    call: ReadCall,
+    keys: readonly Bytes[],
+    kind: ReadKind,
+    signal: AbortSignal | undefined,
+  ): void {
+    const { bytes } = this.backlog;
+    const waiting = this.backlog.keys + this.#wide.waiting;
     if (waiting >= this.#limits.queueKeysMax || bytes >= this.#limits.queueBytesMax) {
       throw new EraftError(
         'ERAFT_OVERLOADED',
         `too many reads are waiting to be sent: ${waiting} keys. Call again later`,
       );
     }
-    this.#place(call, keys, kind, 2 * waiting >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax);
+    this.#place(
+      shard,
+      call,
+      keys,
+      kind,
+      2 * waiting >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax,
+    );
     this.#parts.pending.add(call, signal);
     this.#parts.turn.touch();
   }
 
   /** @throws EraftError */
-  #place(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, isCrowded = false): void {
-    const shard = shardOfAll(this.#shards, keys, 'getMany');
+  #place(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind, isCrowded = false): void {
     const pipeline = this.#pipelines.of(shard);
     if (this.#shards.only === undefined) pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
     pipeline.put(shard, call, keys, kind);
@@ -81,7 +115,10 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   #placeAgain({ call, keys, kind }: LooseRead): void {
     if (call.done) return;
     try {
-      this.#place(call, keys, kind);
+      if (call instanceof PartCall) throw new EraftError('ERAFT_NOT_HERE', 'a shard has split'); // its round begins anew
+      const shard = this.#shardOf(keys);
+      if (shard === undefined) this.#wide.take(call, keys);
+      else this.#place(shard, call, keys, kind);
     } catch (error) {
       this.#parts.pending.reject(call, error);
     }
@@ -95,6 +132,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
 
   /** The end of a turn: sends what may be sent. */
   flush(): void {
+    this.#wide.flush();
     this.#pipelines.flush(this.#canSend);
   }
 

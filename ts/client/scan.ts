@@ -10,9 +10,9 @@ import { FRAME } from '../proto/frame.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
 import { malformed } from '../proto/table.js';
-import type { Awaiting, Channel } from './channel.js';
+import { type Channel, deafTo } from './channel.js';
 import type { Codec } from './codec.js';
-import { crossShard, shown } from './cross-shard.js';
+import { OpenCut } from './cut.js';
 import type { Entry, ScanOptions } from './key-value.js';
 import { demandInteger, demandOptions, flagOf, readModeOf, signalOf, timeoutOf } from './options.js';
 import { EMPTY_RANGE, partIn, type Range, rangeBeyond, rangeBeyondShard, rangeOf } from './range.js';
@@ -85,25 +85,26 @@ export async function* scanPages<K, V>(
 ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
   const plan = planOf(o, parts.timeoutMs);
   const { reverse } = plan;
-  let { range, limit } = plan;
-  let seen: Seen = { group: 0, revision: 0 };
-  let view: PinnedView | undefined;
+  const place: Place = { range: plan.range, limit: plan.limit, seen: { group: 0, revision: 0 } };
   let leave: (() => void) | undefined;
   try {
-    while (limit > 0 && range !== EMPTY_RANGE) {
-      const ask = (): Promise<Found<K, V>> => askPage(parts, codec, plan, { range, limit, seen, view });
+    while (place.limit > 0 && place.range !== EMPTY_RANGE) {
+      const ask = (): Promise<Found<K, V>> => askPage(parts, codec, plan, place);
       const { page, shard, generation } = await traced(parts.source, 'scan', undefined, ask);
       const { entries, lastKey, more } = page;
-      view = plan.snapshot && more ? { id: page.snapshot, shard, generation } : undefined; // released with its last page
-      if (view !== undefined) leave ??= parts.channel.stay();
-      limit -= entries.length;
-      seen = { group: shard.group, revision: page.revision };
+      const { range, cut } = place;
+      const hasView = plan.snapshot && cut === undefined && more; // released with its last page
+      place.view = hasView ? { id: page.snapshot, shard, generation } : undefined;
+      if (hasView) leave ??= parts.channel.stay();
+      place.limit -= entries.length;
+      place.seen = { group: shard.group, revision: page.revision };
       if (entries.length > 0) yield entries;
-      range =
+      place.range =
         more && lastKey !== undefined ? rangeBeyond(range, lastKey, reverse) : rangeBeyondShard(range, shard, reverse);
     }
   } finally {
-    if (view !== undefined) releaseView(parts.channel, view);
+    if (place.view !== undefined) releaseView(parts.channel, place.view);
+    place.cut?.close();
     leave?.();
   }
 }
@@ -121,11 +122,19 @@ interface PinnedView {
   readonly generation: number;
 }
 
+/** How far a scan is. With a snapshot it has a view of one shard, or a cut of several. */
 interface Place {
-  readonly range: Range;
-  readonly limit: number;
-  readonly seen: Seen;
-  readonly view: PinnedView | undefined;
+  range: Range;
+  limit: number;
+  seen: Seen;
+  view?: PinnedView | undefined;
+  cut?: OpenCut;
+}
+
+function viewIn(cut: OpenCut, range: Range, reverse: boolean): PinnedView {
+  const shard = cut.edgeOf(range, reverse);
+  if (shard === undefined) throw malformed('a cut that lacks keys');
+  return { id: cut.id, shard, generation: cut.generation };
 }
 
 interface Found<K, V> {
@@ -140,16 +149,19 @@ async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, p
   const { shards } = parts;
   const deadline = parts.clock.now() + plan.timeoutMs;
   for (;;) {
-    const shard = place.view?.shard ?? shards.edgeOf(place.range, plan.reverse);
-    if (plan.snapshot && rangeBeyondShard(place.range, shard, plan.reverse) !== EMPTY_RANGE) {
-      const boundary = shown(plan.reverse ? shard.first : shard.end);
-      throw crossShard('a scan with a snapshot', `another one begins within its range, at ${boundary}`);
+    const view = place.cut === undefined ? place.view : viewIn(place.cut, place.range, plan.reverse);
+    const shard = view?.shard ?? shards.edgeOf(place.range, plan.reverse);
+    if (plan.snapshot && view === undefined && rangeBeyondShard(place.range, shard, plan.reverse) !== EMPTY_RANGE) {
+      const options = { ranges: [place.range], brief: false, deadline, signal: plan.signal };
+      place.cut = await OpenCut.open(parts.channel, parts.singles, options);
+      parts.demandOpen();
+      continue;
     }
     try {
-      return await askShard(parts, codec, plan, place, shard, deadline);
+      return await askShard(parts, codec, plan, { ...place, view }, shard, deadline);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_NOT_HERE') throw error;
-      if (place.view !== undefined) throw snapshotLost();
+      if (view !== undefined) throw snapshotLost();
       await shards.renewal(shard, PAGE, deadline, plan.signal);
     }
   }
@@ -223,17 +235,10 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBy
   return { entries, revision: page.revision, more: page.more, snapshot: page.snapshot, lastKey };
 }
 
-const DEAF: Awaiting = {
-  answerKind: FRAME.viewClosed,
-  onAnswer: () => undefined,
-  onRefused: () => undefined,
-  onLost: () => undefined,
-};
-
 /** Says that a view is not needed any more. If that gets lost, the view ends by itself a little later. */
 function releaseView(channel: Channel, { id, shard, generation }: PinnedView): void {
   if (!channel.isUp || channel.generation !== generation) return;
-  channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, DEAF);
+  channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, deafTo(FRAME.viewClosed));
 }
 
 /** The entries of a scan, and its pages. */

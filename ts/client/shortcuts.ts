@@ -5,6 +5,7 @@ import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { decodeError, decodeLeader, type Leader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
+import { decodeReadHead } from '../proto/read-batch.js';
 import { Backoff } from './backoff.js';
 import { isEndpoint } from './endpoints.js';
 import type { ReplicaSocket, SocketEvents } from './replica-socket.js';
@@ -58,6 +59,7 @@ export class Shortcuts {
     const { kind, group, request } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
     if (leader === undefined || leader.id === here || !DIRECT.has(kind)) return false;
+    if (kind === FRAME.read && decodeReadHead(frameBody(frame)).ofCut) return false;
     return this.#to(leader.address)?.send(frame, request) ?? false;
   }
 

@@ -62,6 +62,7 @@ export class Group<W> implements AppendSource {
   #listener: GroupListener<W> | null = null;
   #ticket = 0; // of the last write
   #isStopped = false;
+  #holders = 0;
   #blocked: Ready | null = null; // its write found the queue of the storage full
 
   constructor(options: GroupOptions, recovery: GroupRecovery) {
@@ -148,6 +149,15 @@ export class Group<W> implements AppendSource {
     else this.#options.wake();
   }
 
+  /** Commands gather until what this returns is called, once; or until somebody else is to lead. */
+  hold(): () => void {
+    this.#holders++;
+    return () => {
+      this.#holders--;
+      if (!this.#isStopped) this.wake();
+    };
+  }
+
   /** Has what is evaluated written, in the turn that is under way: somebody waits for it. */
   demandApply(): void {
     this.applier.demand();
@@ -224,6 +234,7 @@ export class Group<W> implements AppendSource {
   get gathers(): boolean {
     const { role, successor } = this.node;
     if (role !== 'leader' || successor !== 0) return false; // who takes over is called when it has them all
+    if (this.#holders > 0) return true;
     if (this.applier.isBehind) return true; // until it is not: then a turn comes, too
     return (this.#options.convoy.isUnderWay || this.isUnderWay) && this.proposals.bytes < GATHER_BYTES_MAX;
   }

@@ -38,8 +38,8 @@ export interface SnapshotFiles {
   release(id: string): void;
   /** Makes one of what is applied now; applies go on meanwhile. */
   make(done: Done<SnapshotInfo>): void;
-  /** Begins one of what is applied now for somebody who reads along; it is not kept here. Answers its number. */
-  openStream(done: Done<number>): void;
+  /** Begins one of what is applied now, or of any group in a cut, for somebody who reads along; it is not kept here. Answers its number. */
+  openStream(done: Done<number>, of?: { readonly cut: number; readonly group: number }): void;
   /** Its next bytes; none: that was all. */
   readStream(stream: number, done: Done<Uint8Array>): void;
   /** Must be called in the end. */

@@ -35,8 +35,8 @@ export class StorageSnapshots implements SnapshotFiles {
     );
   }
 
-  openStream(done: Done<number>): void {
-    this.#store.openStream(this.#group, this.#tag(done, numberIn));
+  openStream(done: Done<number>, { cut, group } = { cut: 0, group: this.#group }): void {
+    this.#store.openStream(group, cut, this.#tag(done, numberIn));
   }
 
   readStream(stream: number, done: Done<Uint8Array>): void {

@@ -1,10 +1,11 @@
 import { EraftError } from '../base/errors.js';
 import { type BackupReply, decodeBackupReply, encodeBackupRequest, NO_PART } from '../proto/backup-frames.js';
-import { decodeError } from '../proto/control-frames.js';
-import { FRAME, frameBody } from '../proto/frame.js';
+import { FRAME } from '../proto/frame.js';
 import { decodeScanPage } from '../proto/scan-frames.js';
-import { boundsOf, isOfCluster } from '../proto/snapshot-bounds.js';
+import { isOfCluster } from '../proto/snapshot-header.js';
+import { answerTo } from './answer.js';
 import type { KvContext } from './context.js';
+import type { Cutter } from './cuts/cutter.js';
 import { lookFrame, NEWEST } from './looks.js';
 import type { SnapshotDesk } from './snapshot-desk.js';
 import { UserRow } from './user-row.js';
@@ -28,18 +29,19 @@ export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
  * comes before them.
  *
  * SAFETY: a backup holds each key once, and every write that was answered before it was asked for.
- * Claim:   it does so while shards split, move and change their leaders, whichever node makes it.
- * Why:     each snapshot begins with the key at which the last one has ended, by what both say of themselves. Shards only split, so there is
- *          a shard that begins there. Of each one, a linearizable scan tells the revision that its leader had applied; its snapshot
- *          begins when the replica that makes it has applied that as well. The scan is of all keys that the shard has here, so it is
- *          refused if some of them have left: their new shard may have confirmed writes of which this one knows nothing.
- * Checked: test/kv/backups.test.ts, test/kv/shard-backups.test.ts.
+ * Claim:   it is the store at one moment, while shards split, move and change their leaders, whichever node makes it.
+ * Why:     several shards are read from a cut of all keys (cuts/cutter.ts). Of a store that was never split, a linearizable scan tells the
+ *          revision that its leader had applied; the snapshot begins when this replica has applied that as well, and counts only
+ *          if it says of itself that it has all keys.
+ * Checked: test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cuts.test.ts.
  */
 export class BackupBytes {
   readonly #context: KvContext;
   readonly #snapshots: SnapshotDesk;
+  readonly #cutter: Cutter;
 
-  constructor(context: KvContext, snapshots: SnapshotDesk) {
+  constructor(context: KvContext, snapshots: SnapshotDesk, cutter: Cutter) {
+    this.#cutter = cutter;
     this.#context = context;
     this.#snapshots = snapshots;
   }
@@ -49,58 +51,59 @@ export class BackupBytes {
    *
    * @param goOn - asked before it is tried again to reach a shard
    * @param onShard - told whose turn it is
-   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST when a node goes away in the midst of a shard
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST when a node goes away whose shards are not read yet
    */
   async *all(goOn: () => boolean, onShard: (group: number) => void = () => undefined): Bytes {
-    let next = '';
-    for (let isFirst = true; ; isFirst = false) {
-      const { begin, rest } = await this.#shardFrom(next, isFirst, goOn, onShard);
-      try {
-        yield begin;
-        yield* rest;
-      } finally {
-        await rest.return();
+    // Nothing was begun yet, so nobody waits for room.
+    const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && goOn();
+    const begin = yield* this.#patiently(() => this.#ofFirstGroup(), mayRetry);
+    if (begin !== undefined && !isOfCluster(begin)) return;
+    const { id, shards } = await this.#cutter.take([{ first: '', end: '' }], goOn, onShard);
+    try {
+      for (const { group, node } of shards) {
+        onShard(group);
+        const isHere = node === this.#context.host.membership.id;
+        const open = (): Bytes => (isHere ? this.kept(id, group) : this.#elsewhere(id, group, node));
+        yield* this.#patiently(open, (error) => error.code === 'ERAFT_OVERLOADED' && goOn());
       }
-      next = boundsOf(begin).end;
-      if (next === '' && !isOfCluster(begin)) return;
+    } finally {
+      this.#cutter.release(id);
     }
   }
 
-  /** Those of one shard, out of the state here. */
-  async *own(group: number): Bytes {
-    const place = this.#context.machine.place(group) ?? ALL_KEYS;
-    const minRevision = await this.#look(lookFrame(group, place, NEWEST, LOOK_MS));
-    await this.#look(lookFrame(group, place, { linearizable: false, minRevision }, LOOK_MS));
+  /** Those of one shard, out of its view in a cut here. */
+  kept(cut: number, group: number): Bytes {
+    return this.#snapshots.backup(group, cut);
+  }
+
+  /** All keys, if the store was never split; else its users, if there are any. */
+  async *#ofFirstGroup(): Bytes {
+    const { host, machine } = this.#context;
+    const group = host.group.id;
+    const isSplit = machine.place(group)?.system === true || host.atlas.shards.some((shard) => shard.group !== group);
+    if (!isSplit) {
+      const minRevision = await this.#look(lookFrame(group, ALL_KEYS, NEWEST, LOOK_MS));
+      await this.#look(lookFrame(group, ALL_KEYS, { linearizable: false, minRevision }, LOOK_MS));
+    } else if (!(await this.#hasUsers())) return;
     yield* this.#snapshots.backup(group);
   }
 
-  /** The snapshot that begins with this key, from whoever can make it; or, as the first of all, that of the users. */
-  async #shardFrom(
-    key: string,
-    isFirst: boolean,
-    goOn: () => boolean,
-    onShard: (group: number) => void,
-  ): Promise<{ readonly begin: Uint8Array; readonly rest: Bytes }> {
-    const { clock, host, machine } = this.#context;
-    const first = host.group.id; // with which every store begins, and which all nodes have
-    let why = new EraftError('ERAFT_UNAVAILABLE', 'a shard has split, and this node has not heard of the new one yet');
-    for (;;) {
-      const group = host.atlas.shardOf(key)?.group ?? first;
-      onShard(group);
+  /** A snapshot, tried again until its first bytes come. @returns those */
+  async *#patiently(
+    open: () => Bytes,
+    mayRetry: (error: EraftError) => boolean,
+  ): AsyncGenerator<Uint8Array, Uint8Array | undefined, undefined> {
+    for (let begin: Uint8Array | undefined; ; ) {
       try {
-        const ofShard = group === first || machine.place(group) !== null ? this.own(group) : this.#elsewhere(group);
-        const rest = isFirst && group !== first && (await this.#hasUsers()) ? this.#snapshots.backup(first) : ofShard;
-        const { value: begin } = await rest.next();
-        if (begin !== undefined && boundsOf(begin).start === key && (isFirst || !isOfCluster(begin)))
-          return { begin, rest };
-        await rest.return();
+        for await (const bytes of open()) {
+          begin ??= bytes;
+          yield bytes;
+        }
+        return begin;
       } catch (error) {
-        if (!EraftError.is(error) || !error.retryable) throw error;
-        if (isFirst && error.code === 'ERAFT_OVERLOADED') throw error; // nothing was begun yet
-        why = error;
+        if (begin !== undefined || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
       }
-      if (!goOn()) throw why;
-      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
+      await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
     }
   }
 
@@ -114,26 +117,24 @@ export class BackupBytes {
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the last change of users yet');
   }
 
-  /** Those of one shard, part by part, from a node that has it. */
-  async *#elsewhere(group: number): Bytes {
+  /** Those of one shard, part by part, from the node that keeps its view. */
+  async *#elsewhere(cut: number, group: number, replica: number): Bytes {
     const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
-    let replica = 0; // whoever is asked first
     let isWhole = false;
     try {
       for (let part = 0; ; part++) {
-        const reply = await this.#part(encodeBackupRequest({ backup, replica, part }, group), part);
-        replica = reply.replica;
+        const reply = await this.#part(encodeBackupRequest({ backup, replica, part, cut }, group), part);
         isWhole = reply.data.length === 0;
         if (isWhole) return;
         yield reply.data;
       }
     } finally {
       const end = encodeBackupRequest({ backup, replica, part: NO_PART }, group);
-      if (!isWhole && replica !== 0) this.#context.ask(end, { alive: true, reply: () => undefined });
+      if (!isWhole) this.#context.ask(end, { alive: true, reply: () => undefined });
     }
   }
 
-  /** Asks again for any but the first one: whoever makes the rest has to come back. */
+  /** Asks again for a while: whoever keeps the view has to come back. */
   async #part(frame: Uint8Array, part: number): Promise<BackupReply> {
     const { clock } = this.#context;
     const until = clock.now() + SILENCE_MS;
@@ -144,8 +145,8 @@ export class BackupBytes {
           return { ...reply, data: reply.data.slice() };
         });
       } catch (error) {
-        if (part === 0 || !EraftError.is(error) || !error.retryable) throw error;
-        if (error.code === 'ERAFT_SNAPSHOT_LOST') throw error;
+        if (!EraftError.is(error) || !error.retryable) throw error;
+        if (error.code === 'ERAFT_SNAPSHOT_LOST' || (part === 0 && error.code === 'ERAFT_OVERLOADED')) throw error;
         if (clock.now() > until) {
           throw new EraftError('ERAFT_SNAPSHOT_LOST', `a node that sent a shard has gone: ${error.message}`, {
             cause: error,
@@ -162,12 +163,6 @@ export class BackupBytes {
   }
 
   #answer<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const reply = (answer: Uint8Array): void => {
-        if (answer[0] === kind) resolve(decode(frameBody(answer)));
-        else if (answer[0] === FRAME.error) reject(decodeError(frameBody(answer)));
-      };
-      this.#context.ask(frame, { alive: true, reply });
-    });
+    return answerTo((from) => this.#context.ask(frame, from), kind, decode);
   }
 }

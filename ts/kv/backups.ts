@@ -82,7 +82,7 @@ export class Backups {
   }
 
   /** A request that names this replica, or none. */
-  take({ backup: id, part }: BackupRequest, pending: Pending): void {
+  take({ backup: id, part, cut = 0 }: BackupRequest, pending: Pending): void {
     const { clock, host } = this.#context;
     const answer = (data: Uint8Array): void =>
       pending.reply(encodeBackupReply({ replica: host.membership.id, data }, pending.group, pending.request));
@@ -91,7 +91,7 @@ export class Backups {
       answer(new Uint8Array(0));
       return;
     }
-    const backup = this.#backups.get(id) ?? this.#begin(id, part, pending.group);
+    const backup = this.#backups.get(id) ?? this.#begin(id, part, cut, pending.group);
     backup.askedBy(pending, clock.now());
     backup.part(part).then(answer, (error: EraftError) => {
       this.#end(id);
@@ -104,7 +104,7 @@ export class Backups {
     for (const [id, { askedAt }] of this.#backups) if (now - askedAt > IDLE_MS) this.#end(id);
   }
 
-  #begin(id: number, part: number, group: number): Backup {
+  #begin(id: number, part: number, cut: number, group: number): Backup {
     if (part !== 0) throw lost();
     if (this.#open() >= BACKUPS_MAX) {
       for (const [each, { reader }] of this.#backups) if (reader?.alive === false) this.#end(each);
@@ -114,8 +114,8 @@ export class Backups {
     }
     const isWanted = (): boolean => this.#backups.get(id) === backup;
     const first = this.#context.host.group.id;
-    const onShard = (shard: number): void => backup.waitFor(shard === first ? null : lateShard(shard));
-    const backup: Backup = new Backup(group === first ? this.#bytes.all(isWanted, onShard) : this.#bytes.own(group));
+    const onShard = (shard: number): void => backup.waitFor(shard === 0 || shard === first ? null : lateShard(shard));
+    const backup: Backup = new Backup(cut === 0 ? this.#bytes.all(isWanted, onShard) : this.#bytes.kept(cut, group));
     this.#backups.set(id, backup);
     return backup;
   }

@@ -2,6 +2,7 @@
 import { compareBytes } from '../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../proto/change-frames.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../proto/command-batch.js';
+import { decodeCutRequest, keysOf } from '../proto/cut-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
 import { decodeMembersRequest } from '../proto/members.js';
 import { decodePlacementRequest } from '../proto/placement.js';
@@ -39,6 +40,11 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
     case FRAME.scan: {
       const { first, end, linearizable } = decodeScanRequest(body);
       return [{ right: 'read', keys: { first, end }, isStale: !linearizable }];
+    }
+    case FRAME.cut: {
+      const request = decodeCutRequest(body);
+      if (request.what === 'open') return request.ranges.map((range) => ({ right: 'read', keys: keysOf(range) }));
+      return request.what === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
       return needsOfWatch(decodeChangeRequest(body, group));

@@ -6,6 +6,7 @@ import { replicaAt } from '../host/shard-members.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../proto/backup-frames.js';
 import { decodeChangeRequest } from '../proto/change-frames.js';
 import { decodeCloseView, encodeCloseView, encodeError, encodeStatusReply } from '../proto/control-frames.js';
+import { decodeCutRequest } from '../proto/cut-frames.js';
 import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader, requestOf } from '../proto/frame.js';
 import { decodeBatchKind } from '../proto/loans.js';
 import { decodeMembersRequest } from '../proto/members.js';
@@ -16,9 +17,11 @@ import { decodeScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
 import { encodeShardMap } from '../proto/shard-map.js';
 import { copyOf, malformed } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
+import { asEraftError } from './answer.js';
 import type { Backups } from './backups.js';
 import type { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
+import type { CutDesk } from './cuts/cut-desk.js';
 import type { Elsewhere } from './elsewhere.js';
 import type { Forwards } from './forwards.js';
 import type { Greetings } from './greeting.js';
@@ -45,6 +48,7 @@ export interface RouterParts {
   readonly deadlines: Deadlines;
   readonly board: StatusBoard;
   readonly backups: Backups;
+  readonly cuts: CutDesk;
   readonly compactions: Compactions;
   readonly members: MemberDesk;
   readonly placement: PlacementDesk;
@@ -171,12 +175,14 @@ export class Router {
       this.demandOpen();
       const { shards, host, context } = this.#parts;
       if (refuseMisdirected(context, frame, pending)) return;
+      if (this.#parts.cuts.read(frame, pending)) return;
       const first = host.group.id;
       const shard = shards.get(OF_CLUSTER.has(header.kind) ? first : header.group);
       // One that waits for its first data knows nothing.
       const isHere = shard !== undefined && (shard.group.id === first || shard.group.applier.applied > 0);
-      if (header.kind === FRAME.backup) this.#onBackup(frame, pending, isHere);
+      if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isHere ? shard : undefined);
+      else if (header.kind === FRAME.cut) this.#onCut(frame, pending, isHere ? shard : undefined);
       else if (!isHere) this.#toOthers(frame, pending);
       else this.#dispatch(frame, pending, shard);
     } catch (error) {
@@ -257,6 +263,7 @@ export class Router {
     const body = frameBody(frame);
     const head = decodeReadHead(body);
     shard.loans.watch(frame, pending);
+    if (head.ofCut) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'this node does not keep that moment: read again');
     if (head.linearizable) this.#toLeader(frame, pending, shard, () => shard.reads.takeRead(body, head, pending));
     else shard.reads.takeRead(body, head, pending);
   }
@@ -294,6 +301,15 @@ export class Router {
     pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
   }
 
+  /** Only a look is passed on: any other request would seem to be that of a node then. */
+  #onCut(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
+    const request = decodeCutRequest(frameBody(frame));
+    const take = (): void => this.#parts.cuts.take(request, pending);
+    if (request.what !== 'look') take();
+    else if (shard === undefined) this.#toOthers(frame, pending);
+    else this.#toLeader(frame, pending, shard, take);
+  }
+
   /** Any replica of the group serves it. A cursor of another cluster may name one that nobody has. */
   #onWatch(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
@@ -309,12 +325,10 @@ export class Router {
   }
 
   /** To the node that makes the backup: clients change their connection meanwhile. */
-  #onBackup(frame: Uint8Array, pending: Pending, isHere: boolean): void {
+  #onBackup(frame: Uint8Array, pending: Pending): void {
     const request = decodeBackupRequest(frameBody(frame));
     const { host, backups, forwards } = this.#parts;
-    if (request.replica === host.membership.id) backups.take(request, pending);
-    else if (request.replica === 0 && isHere) backups.take(request, pending);
-    else if (request.replica === 0) this.#toOthers(frame, pending);
+    if (request.replica === host.membership.id || request.replica === 0) backups.take(request, pending);
     else if (pending.isForeign || !forwards.take(frame, pending, request.replica)) {
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
@@ -363,9 +377,3 @@ function isOfStranger({ conf }: Group<Pending>, { from }: Pending): boolean {
 }
 
 const NOTHING = new Uint8Array(0);
-
-function asEraftError(error: unknown): EraftError {
-  if (EraftError.is(error)) return error;
-  const text = error instanceof Error ? error.message : String(error);
-  return new EraftError('ERAFT_FAILED', text, { cause: error, outcome: 'not-applied' });
-}

@@ -14,6 +14,7 @@
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 //   user-desk.ts  users and their tokens                      access.ts    who may do what
+//   cuts/        several shards at one moment
 import type { Bytes, OwnBytes } from '../base/bytes.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
@@ -29,6 +30,8 @@ import { BackupBytes } from './backup-bytes.js';
 import { Backups } from './backups.js';
 import { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
+import { CutDesk } from './cuts/cut-desk.js';
+import type { AskPeer } from './cuts/cutter.js';
 import { Elsewhere } from './elsewhere.js';
 import { Forwards } from './forwards.js';
 import { type GreetingOptions, Greetings } from './greeting.js';
@@ -81,6 +84,7 @@ export class KvService implements HostService<Pending> {
   readonly snapshots: SnapshotDesk;
   readonly #bytes: BackupBytes;
   readonly #backups: Backups;
+  readonly #cuts: CutDesk;
   readonly #compactions: Compactions;
   readonly #options: KvServiceOptions;
   readonly #host: Host<Pending>;
@@ -117,11 +121,11 @@ export class KvService implements HostService<Pending> {
     this.#peers = new PeerRequesters(this.#context, () => this.resume());
     this.#deadlines = new Deadlines(options.clock.now());
     this.#board = new StatusBoard(options, (frame, from, to) => this.#router.askPeer(frame, from, to));
-    this.#bytes = new BackupBytes(this.#context, this.snapshots);
+    const askPeer: AskPeer = (frame, from, to, deadlineMs) => this.#router.askPeer(frame, from, to, deadlineMs);
+    this.#cuts = new CutDesk(this.#context, { ...options, shards: this.#shards, forwards: this.#forwards, askPeer });
+    this.#bytes = new BackupBytes(this.#context, this.snapshots, this.#cuts.cutter);
     this.#backups = new Backups(this.#context, this.#bytes);
-    this.#compactions = new Compactions(this.#context, this.snapshots, (frame, from, to, deadlineMs) =>
-      this.#router.askPeer(frame, from, to, deadlineMs),
-    );
+    this.#compactions = new Compactions(this.#context, this.snapshots, askPeer);
     const welcomed = ({ from }: Pending, { features }: Hello): void => {
       if ((features & FEATURE.direct) === 0n) this.#hints.tell(from);
       else this.#router.takeDirectly(from);
@@ -144,6 +148,7 @@ export class KvService implements HostService<Pending> {
       deadlines: this.#deadlines,
       board: this.#board,
       backups: this.#backups,
+      cuts: this.#cuts,
       compactions: this.#compactions,
       members: new MemberDesk(this.#context, this.#placement, options.founders),
       placement: this.#placement,
@@ -286,7 +291,8 @@ export class KvService implements HostService<Pending> {
 
   afterApply(): boolean {
     this.#greetings.sweep();
-    return this.#shards.afterApply() || this.#greetings.demandCluster();
+    const isAsked = this.#cuts.afterApply();
+    return this.#shards.afterApply() || isAsked || this.#greetings.demandCluster();
   }
 
   onRole(group: Group<Pending>): void {
@@ -303,6 +309,7 @@ export class KvService implements HostService<Pending> {
 
   onTick(now: number): void {
     this.#backups.sweep(now);
+    this.#cuts.tick(now);
     this.#compactions.sweep(now);
     this.#deadlines.advance(now, (pending) => {
       const shard = this.#shards.all.get(pending.group);
@@ -359,6 +366,7 @@ export class KvService implements HostService<Pending> {
     if (this.#closed) return;
     this.#closed = true;
     this.#router.close(error);
+    this.#cuts.close(error(false));
     this.#board.onDown();
     for (const shard of this.#shards.all.values()) shard.failAll(error); // it knows which writes have reached no log
     this.#deadlines.failAll(error);

@@ -11,6 +11,8 @@ export interface BackupRequest {
   readonly replica: number;
   /** 0, 1, 2 and so on; the last one again when its answer was lost. */
   readonly part: number;
+  /** Between nodes: the cut of which the shard that the frame names is wanted. 0: all shards, of now. */
+  readonly cut?: number;
 }
 
 /** A `part`: nothing more is wanted. */
@@ -22,20 +24,23 @@ export interface BackupReply {
   readonly data: Uint8Array;
 }
 
-/** @param group - of one shard: its snapshot alone is asked for; the first one: all of them */
-export function encodeBackupRequest({ backup, replica, part }: BackupRequest, group = DEFAULT_GROUP): Uint8Array {
+export function encodeBackupRequest(
+  { backup, replica, part, cut = 0 }: BackupRequest,
+  group = DEFAULT_GROUP,
+): Uint8Array {
   const b = new Builder(64);
   wire.BackupRequest.startBackupRequest(b);
   wire.BackupRequest.addBackup(b, BigInt(backup));
   wire.BackupRequest.addReplica(b, replica);
   wire.BackupRequest.addPart(b, part);
+  wire.BackupRequest.addCut(b, BigInt(cut));
   b.finish(wire.BackupRequest.endBackupRequest(b));
   return frameOf(FRAME.backup, group, 0, 0, b.asUint8Array());
 }
 
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
   const table = new TableReader(body);
-  return { backup: table.u64(0), replica: table.u32(1), part: table.u32(2) };
+  return { backup: table.u64(0), replica: table.u32(1), part: table.u32(2), cut: table.u64(3) };
 }
 
 export function encodeBackupReply(reply: BackupReply, group: number, request: number): Uint8Array {

@@ -29,6 +29,7 @@ export const FRAME = {
   placement: 12, // Members
   watch: 13, // ChangeRequest
   users: 14, // Members
+  cut: 15, // Members
   welcome: 129, // Welcome
   written: 130, // ResultBatch
   values: 131, // ReadResult
@@ -43,6 +44,7 @@ export const FRAME = {
   configuration: 140, // Members
   changes: 141, // ChangePage
   usersReply: 142, // Members
+  cutReply: 143, // Members
   error: 255, // ErrorReply
 } as const;
 

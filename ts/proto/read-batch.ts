@@ -14,8 +14,10 @@ import { FRAME_HEADER_BYTES } from './frame.js';
 import { ByteScratch, WordScratch } from './scratch.js';
 import { malformed, TableReader } from './table.js';
 
-export const CONSISTENCY = { linearizable: 0, stale: 1 } as const;
-export const READ_FLAG = { noValues: 1 } as const;
+/** `cut`: of the one whose id stands in place of the least revision. */
+export const CONSISTENCY = { linearizable: 0, stale: 1, cut: 2 } as const;
+/** `marks`: an absent entry has a number in place of a revision, which changes when its key is written. */
+export const READ_FLAG = { noValues: 1, marks: 2 } as const;
 
 const LENGTHS_AT = 48;
 const TWO_32 = 0x1_0000_0000;
@@ -87,6 +89,7 @@ export class ReadScratch {
 /** What a replica needs to know of a ReadBatch before it can be answered: the keys are Rust's. */
 export interface ReadHead {
   readonly linearizable: boolean;
+  readonly ofCut: boolean;
   readonly noValues: boolean;
   /** The answer contains every command up to this revision. */
   readonly minRevision: number;
@@ -98,13 +101,14 @@ export function decodeReadHead(body: Uint8Array): ReadHead {
   const table = new TableReader(body);
   const consistency = table.u8(0);
   const flags = table.u8(1);
-  if (consistency > CONSISTENCY.stale) throw malformed(`consistency ${consistency}`);
-  if (flags > READ_FLAG.noValues) throw malformed(`read flags ${flags}`);
+  if (consistency > CONSISTENCY.cut) throw malformed(`consistency ${consistency}`);
+  if (flags > (READ_FLAG.noValues | READ_FLAG.marks)) throw malformed(`read flags ${flags}`);
   const keys = table.vector(3, 4).count;
   table.vector(4, 1);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
-    noValues: flags !== 0,
+    ofCut: consistency === CONSISTENCY.cut,
+    noValues: (flags & READ_FLAG.noValues) !== 0,
     minRevision: table.u64(2),
     keys,
   };

@@ -77,14 +77,13 @@ function byShard({ shared }: Session, keys: Words): Words[] {
 const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
   EraftError.is(error) && codes.includes(error.code);
 
-/** The keys of each shard at one moment, as far as one answer holds them. */
+/** All keys at one moment, as far as one answer holds them. */
 async function readEach(session: Session, keys: Words, found: (key: Buffer, value: Uint8Array) => void): Promise<void> {
   const read = async (some: Words): Promise<void> => {
     try {
       const entries = await session.shared.store.getMany(some);
       for (const [i, entry] of entries.entries()) if (entry !== undefined) found(wordAt(some, i), entry.value);
     } catch (error) {
-      if (hasCode(error, 'ERAFT_CROSS_SHARD')) return await readEach(session, some, found);
       if (
         some.length === 1 ||
         session.line.isClosed ||
@@ -95,7 +94,7 @@ async function readEach(session: Session, keys: Words, found: (key: Buffer, valu
       await read(some.slice(some.length >> 1));
     }
   };
-  await Promise.all(byShard(session, keys).map(read));
+  await read(keys.filter(isPossibleKey));
 }
 
 /** For a reply that takes many reads: counts what is held for it meanwhile. */

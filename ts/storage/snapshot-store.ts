@@ -34,10 +34,10 @@ export interface SnapshotStore {
    */
   create(group: number, tag: number): void;
   /**
-   * Begins a snapshot of what is applied now for somebody who reads along: a backup. It needs no space on this disk, and many
+   * Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: a backup. It needs no space on this disk, and many
    * may be read at once, else ERAFT_OVERLOADED. Answered with its number, u32 little-endian. ERAFT_BAD_REQUEST when nothing is applied.
    */
-  openStream(group: number, tag: number): void;
+  openStream(group: number, cut: number, tag: number): void;
   /** The next bytes of it come as the answer; none: that was all. ERAFT_SNAPSHOT_LOST after `closeStream`. */
   readStream(stream: number, tag: number): void;
   /** Must be called in the end: an open stream keeps what is overwritten meanwhile on the disk. */
@@ -95,9 +95,9 @@ export class NativeSnapshotStore implements SnapshotStore {
     }
   }
 
-  openStream(group: number, tag: number): void {
+  openStream(group: number, cut: number, tag: number): void {
     try {
-      this.#engine.openStream(group, tag);
+      this.#engine.openStream(group, cut, tag);
     } catch (thrown) {
       throw eraftError(thrown);
     }

@@ -66,6 +66,10 @@ export interface StateMachine {
   dueAt(group: number): number;
   /** Releases a pinned view of scans; unknown ones are fine. */
   closeView(view: number): void;
+  /** Adds what the group has applied now to a cut: reads, scans and streams that name it see that, until `closeCut`. */
+  pinCut(cut: number, group: number): void;
+  /** Unknown ones are fine, and so is a storage that is closed. */
+  closeCut(cut: number): void;
   /** A value from memory, as of now, into `out`: its length; PEEK.absent; PEEK.notInMemory; PEEK.needsRoom - n: n bytes needed. */
   peek(group: number, key: Uint8Array, out: Uint8Array): number;
   /** The last index evaluated: its results wait in `results`, or were taken. */
@@ -163,6 +167,22 @@ export class NativeStateMachine implements StateMachine {
       return this.#engine.dueAt(group);
     } catch (thrown) {
       throw eraftError(thrown);
+    }
+  }
+
+  pinCut(cut: number, group: number): void {
+    try {
+      this.#engine.pinCut(cut, group);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  closeCut(cut: number): void {
+    try {
+      this.#engine.closeCut(cut);
+    } catch {
+      // Its views have gone with the storage.
     }
   }
 

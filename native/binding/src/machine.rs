@@ -119,6 +119,22 @@ impl Engine {
         Ok(due.map_or(f64::INFINITY, |time| time as f64))
     }
 
+    /// Adds what the group has applied now to the views of a cut.
+    #[napi(catch_unwind)]
+    pub fn pin_cut(&self, cut: f64, group: u32) -> Result<(), ErrorCode> {
+        self.attachment
+            .pin_cut(integer("cut", cut)?, group)
+            .map_err(to_js)
+    }
+
+    /// Releases the views of a cut. Unknown ones are fine.
+    #[napi(catch_unwind)]
+    pub fn close_cut(&self, cut: f64) -> Result<(), ErrorCode> {
+        self.attachment
+            .close_cut(integer("cut", cut)?)
+            .map_err(to_js)
+    }
+
     /// Releases a pinned view of scans. Unknown ones are fine.
     #[napi(catch_unwind)]
     pub fn close_view(&self, view: f64) -> Result<(), ErrorCode> {

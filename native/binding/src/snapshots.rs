@@ -73,11 +73,13 @@ impl Engine {
         self.attachment.create_snapshot(group, tag).map_err(to_js)
     }
 
-    /// Begins a snapshot of what is applied now for somebody who reads along: nothing of it is written here. Its number comes under
+    /// Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: nothing of it is written here. Its number comes under
     /// `tag`: u32.
     #[napi(catch_unwind)]
-    pub fn open_stream(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment.open_stream(group, tag).map_err(to_js)
+    pub fn open_stream(&self, group: u32, cut: f64, tag: u32) -> Result<(), ErrorCode> {
+        self.attachment
+            .open_stream(group, integer("cut", cut)?, tag)
+            .map_err(to_js)
     }
 
     /// The next bytes of stream `stream`, under `tag`; none when that was all.

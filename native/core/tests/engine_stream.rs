@@ -26,7 +26,7 @@ fn roomy(name: &str) -> Options {
 }
 
 fn open_stream(held: &Attachment) -> u32 {
-    held.open_stream(GROUP, 50).unwrap();
+    held.open_stream(GROUP, 0, 50).unwrap();
     number(&good(held, 50))
 }
 
@@ -81,11 +81,11 @@ fn a_stream_holds_what_was_applied_when_it_was_asked_for() {
 #[test]
 fn streams_are_few_and_end() {
     let held = open(roomy(&disk_name("streams"))).unwrap();
-    held.open_stream(GROUP, 50).unwrap();
+    held.open_stream(GROUP, 0, 50).unwrap();
     assert_eq!(refused(&held, 50), ErrorCode::BadRequest); // nothing is applied
     fill(&held, &mut Log::default(), 1, 3, 10);
     let streams: Vec<u32> = (0..8).map(|_| open_stream(&held)).collect();
-    held.open_stream(GROUP, 50).unwrap();
+    held.open_stream(GROUP, 0, 50).unwrap();
     assert_eq!(refused(&held, 50), ErrorCode::Overloaded);
     held.close_stream(streams[3]).unwrap();
     open_stream(&held);
@@ -95,7 +95,7 @@ fn streams_are_few_and_end() {
     let other = Attachment::new(held.engine().clone(), None).unwrap();
     held.close_stream(streams[0]).unwrap();
     let lost = open_stream(&other);
-    held.open_stream(GROUP, 50).unwrap();
+    held.open_stream(GROUP, 0, 50).unwrap();
     assert_eq!(refused(&held, 50), ErrorCode::Overloaded);
     drop(other);
     assert_ne!(open_stream(&held), lost);

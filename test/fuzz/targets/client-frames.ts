@@ -29,6 +29,7 @@ import {
 } from '../../../ts/proto/loans.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
+import { decodeCut, decodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { decodeReadHead, decodeReadKeys, ReadScratch } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
@@ -103,9 +104,17 @@ export const CLIENT_FRAMES: Target = {
   'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
   'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
   'close-view': clientFrame(decodeCloseView, (view) => encodeCloseView(view, 1, 1), 7),
-  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, replica: 2, part: 3 }),
+  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, replica: 2, part: 3, cut: 4 }),
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), anyNumbers: true },
+  'cut-request': {
+    ...inTable(decodeCutRequest,
+      { what: 'open', ranges: [{ first: '', end: '61' }], brief: true },
+      { what: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
+      { what: 'pin', id: 2 }),
+    encode: jsonOf,
+  },
+  cut: { ...inTable(decodeCut, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
   'members-request': {
     ...inTable(
       decodeMembersRequest,

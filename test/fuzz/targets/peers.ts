@@ -24,7 +24,6 @@ import {
   encodePeerHello,
   encodePeerRefusal,
 } from '../../../ts/proto/peer-hello.js';
-import { boundsOf } from '../../../ts/proto/snapshot-bounds.js';
 import {
   decodeSnapshotChunk,
   decodeSnapshotFrame,
@@ -160,10 +159,6 @@ export const PEERS: Target = {
   'snapshot-frame': {
     samples: [encodeSnapshotOffer(OFFER)],
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
-  },
-  'snapshot-bounds': {
-    samples: [Buffer.concat([Buffer.alloc(124), Buffer.of(1, 0x80, 0, 0), A, Z])],
-    decode: boundsOf,
   },
   'group-words': { samples: WORDS.map((word) => jsonOf([word])), decode: decodeGroupWords, anyNumbers: true },
   'group-conf': payload(decodeGroupConf, encodeGroupConf, foundedBy([1, 2]), {

@@ -8,6 +8,9 @@ use crate::generated::command::eraft::command as fbs;
 
 const NO_VALUES: u8 = 1;
 const LINEARIZABLE: u8 = 0;
+const MARKS: u8 = 2;
+/// The highest consistency.
+const OF_CUT: u8 = 2;
 
 /// Point reads of one client.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +19,10 @@ pub struct ReadRequest<'a> {
     pub no_values: bool,
     /// It must not miss a write up to this revision.
     pub needs: u64,
+    /// Absent keys are to have a mark in place of a revision.
+    pub marks: bool,
+    /// Of this cut, and not of the present.
+    pub cut: Option<u64>,
     /// Of the cluster's own rows.
     pub system: bool,
     lengths: &'a [[u8; 4]],
@@ -126,12 +133,14 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if !rest.is_empty() || sum != data.len() {
         return malformed("key lengths that do not add up to the data");
     }
-    if table.consistency() > 1 || table.flags() & !NO_VALUES != 0 {
+    if table.consistency() > OF_CUT || table.flags() & !(NO_VALUES | MARKS) != 0 {
         return malformed("an unknown consistency or flag");
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
         needs: needs(table.consistency(), table.min_revision()),
+        marks: table.flags() & MARKS != 0,
+        cut: (table.consistency() == OF_CUT).then(|| table.min_revision()),
         system: table.system(),
         lengths,
         data,

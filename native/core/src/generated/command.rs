@@ -1430,7 +1430,8 @@ pub enum ReadBatchOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
 /// Point reads of one client and turn, answered over one snapshot. data: the keys, without gaps.
-/// consistency: 0 linearizable, 1 stale. flags: bit 0 = no values (existence and revision only). system: as in CommandBatch.
+/// consistency: 0 linearizable, 1 stale, 2 of the cut whose id is min_revision.
+/// flags: bit 0 = no values (existence and revision only), bit 1 = absent entries have a mark as their revision. system: as in CommandBatch.
 pub struct ReadBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }

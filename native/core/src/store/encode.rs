@@ -111,7 +111,8 @@ impl<'o> ReadResultWriter<'o> {
         }
     }
 
-    pub(super) fn absent(&mut self) {
+    pub(super) fn absent(&mut self, mark: u64) {
+        put_u64(self.out, self.next + 8, mark);
         self.next += ENTRY_BYTES;
     }
 
@@ -268,7 +269,7 @@ mod tests {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
         writer.present(3, Some(b"xyz"));
-        writer.absent();
+        writer.absent(0);
         writer.present(4, None);
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();

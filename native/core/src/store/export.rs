@@ -17,13 +17,21 @@ pub struct Export {
 impl Store {
     /// Begins with the present: what is written, not what is evaluated alone. None: the group has no state here.
     pub fn export(&self, group: u32) -> Option<Export> {
-        let view = self.view(group)?;
-        let rest = view.place().rows().into_iter().rev().collect();
-        Some(Export { view, rest })
+        self.view(group).map(Export::of)
+    }
+
+    /// The same of the group as a cut has it. None: it has not.
+    pub fn export_cut(&self, cut: u64, group: u32) -> Option<Export> {
+        self.cut_of(cut, group).map(Export::of)
     }
 }
 
 impl Export {
+    fn of(view: ReadView) -> Export {
+        let rest = view.place().rows().into_iter().rev().collect();
+        Export { view, rest }
+    }
+
     /// How far the group is applied in what is handed out.
     pub fn applied(&self) -> Applied {
         self.view.applied()

@@ -47,6 +47,7 @@ mod burst;
 mod changes;
 mod compactions;
 mod current;
+mod cuts;
 mod database;
 mod delete_range;
 mod digest;

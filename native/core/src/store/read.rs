@@ -1,5 +1,7 @@
 //! Point reads over one snapshot.
 
+use std::borrow::Cow;
+
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
 use rustc_hash::FxHashMap;
 
@@ -50,9 +52,10 @@ impl Store {
             Tier::Memory => self.read_within(view, batch, &mut usize::MAX.clone(), out),
             Tier::All => {
                 let request = parse_read(batch)?;
+                let view = &*self.view_for(&request, view)?;
                 view.check(&request)?;
                 let start = out.len();
-                let read = from_anywhere(view, &request, out);
+                let read = from_anywhere(view, self.recent(), &request, out);
                 if read.is_err() {
                     out.truncate(start);
                 }
@@ -71,6 +74,7 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<bool, StoreError> {
         let request = parse_read(batch)?;
+        let view = &*self.view_for(&request, view)?;
         view.check(&request)?;
         let start = out.len();
         let found = from_memory(view, self.recent(), &request, room, out);
@@ -78,6 +82,19 @@ impl Store {
             out.truncate(start);
         }
         found
+    }
+
+    /// The present, unless the request names a cut.
+    fn view_for<'v>(
+        &self,
+        request: &ReadRequest<'_>,
+        present: &'v ReadView,
+    ) -> Result<Cow<'v, ReadView>, StoreError> {
+        let Some(cut) = request.cut else {
+            return Ok(Cow::Borrowed(present));
+        };
+        let view = self.cut_at(cut, request.keys().next().unwrap_or_default());
+        view.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
     /// The value of one key as it is now, appended to `out`. Memory only, no snapshot.
@@ -118,7 +135,7 @@ fn from_memory(
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
     let number = view.number();
-    let mut answer = Answer::new(view, request, out);
+    let mut answer = Answer::new(view, recent, request, out);
     let mut recent = recent.look();
     let mut stored_key = data_prefix(view.place().data.number()).to_vec();
     let hashes: Vec<u64> = request
@@ -134,7 +151,7 @@ fn from_memory(
             .as_ref()
             .and_then(|recent| recent.find(&stored_key, hash, number));
         if known.is_some_and(|value| take(room, value.len())) {
-            answer.add(known)?;
+            answer.add(key, known)?;
             continue;
         }
         if known.is_some() || *room == 0 {
@@ -148,7 +165,7 @@ fn from_memory(
         if !take(room, found.as_ref().map_or(0, |value| value.len())) {
             return Ok(false);
         }
-        answer.add(found.as_deref())?;
+        answer.add(key, found.as_deref())?;
         if let (Some(recent), Some(value)) = (&mut recent, &found) {
             recent.keep(&stored_key, hash, number, value);
         }
@@ -172,6 +189,7 @@ fn take(room: &mut usize, bytes: usize) -> bool {
 
 fn from_anywhere(
     view: &ReadView,
+    recent: &RecentValues,
     request: &ReadRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
@@ -181,7 +199,7 @@ fn from_anywhere(
         .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
         .ok_or_else(|| StoreError::damaged("no default column family"))?;
     let prefix = data_prefix(view.place().data.number());
-    let mut answer = Answer::new(view, request, out);
+    let mut answer = Answer::new(view, recent, request, out);
     let mut large: FxHashMap<&[u8], Seen> = FxHashMap::default();
     let mut looked = 0;
     let mut keys = request.keys().peekable();
@@ -209,7 +227,7 @@ fn from_anywhere(
                 continue;
             }
             let stored = found.next().expect("one answer for each key")?;
-            let seen = answer.add(stored.as_deref())?;
+            let seen = answer.add(key, stored.as_deref())?;
             let bytes = stored.map_or(0, |stored| stored.len());
             looked += bytes;
             if bytes >= LARGE_BYTES {
@@ -226,22 +244,35 @@ struct Answer<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
     time: u64,
+    view: &'o ReadView,
+    /// None: no marks are wanted.
+    marks: Option<&'o RecentValues>,
 }
 
 impl<'o> Answer<'o> {
-    fn new(view: &ReadView, request: &ReadRequest<'_>, out: &'o mut Vec<u8>) -> Answer<'o> {
+    fn new(
+        view: &'o ReadView,
+        recent: &'o RecentValues,
+        request: &ReadRequest<'_>,
+        out: &'o mut Vec<u8>,
+    ) -> Answer<'o> {
         Answer {
             writer: ReadResultWriter::new(out, view.revision(), request.count()),
             no_values: request.no_values,
             time: view.applied().time,
+            view,
+            marks: request.marks.then_some(recent),
         }
     }
 
     /// Takes the stored value of the next key.
-    fn add(&mut self, row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
+    fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
         let stored = row.map_or(Ok(None), |row| Stored::open_at(row, self.time))?;
         let Some(stored) = stored else {
-            self.writer.absent();
+            self.writer.absent(self.marks.map_or(0, |recent| {
+                let prefix = data_prefix(self.view.place().data.number());
+                recent.mark(&[&prefix[..], key].concat(), self.view.number())
+            }));
             return Ok(None);
         };
         let value = (!self.no_values).then_some(stored.bytes);

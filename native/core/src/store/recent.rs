@@ -9,7 +9,7 @@
 //!          which the note precedes, so who reads over that snapshot sees the note. Keys that share a note only miss more.
 //! Checked: `store_concurrent.rs`, where readers take values from each other during writes; the tests below.
 
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,6 +32,7 @@ const ENTRY_HEAD_BYTES: usize = 12;
 pub(super) struct RecentValues {
     notes: Box<[AtomicU64]>,
     values: Mutex<Values>,
+    seed: u64,
 }
 
 /// Entries in the order in which they came, in memory that goes round; and where to find them.
@@ -62,9 +63,10 @@ pub(super) fn hash(key: &[u8]) -> u64 {
 }
 
 impl RecentValues {
-    /// In at most about `capacity` bytes.
-    pub(super) fn new(capacity: usize) -> RecentValues {
+    /// In at most about `capacity` bytes. `seed`: another one for each opening of each store.
+    pub(super) fn new(capacity: usize, seed: u64) -> RecentValues {
         RecentValues {
+            seed,
             notes: (0..NOTES).map(|_| AtomicU64::new(0)).collect(),
             values: Mutex::new(Values {
                 capacity,
@@ -80,6 +82,24 @@ impl RecentValues {
         for &hash in hashes {
             self.notes[note_of(hash)].store(number, Ordering::Release);
         }
+    }
+
+    /// What stands for the revision of a key that a snapshot of sequence number `number` lacks: below 2^53. 0 says nothing.
+    ///
+    /// SAFETY: a key that is absent twice may have been there in between.
+    /// Claim:   if two snapshots give it the same mark, it was not written between them, but for a chance of 2^-52.
+    /// Why:     the mark is a hash of seed, space and note. So both are of this opening and this space, where every write is noted;
+    ///          and the last write that is noted came before both.
+    /// Rests:   a state that replaces another one gets a new space.
+    /// Checked: test/scenarios/shards/many.test.ts
+    pub(super) fn mark(&self, stored_key: &[u8], number: u64) -> u64 {
+        let noted = self.notes[note_of(hash(stored_key))].load(Ordering::Acquire);
+        if noted > number {
+            return 0;
+        }
+        let mut hasher = DefaultHasher::new();
+        (self.seed, stored_key, noted).hash(&mut hasher);
+        hasher.finish() >> 11 | 1
     }
 
     /// None while another thread looks: it is only a shortcut.
@@ -228,7 +248,7 @@ mod tests {
 
     #[test]
     fn an_entry_counts_on_the_side_of_a_write_on_which_it_was_seen() {
-        let recent = RecentValues::new(1 << 20);
+        let recent = RecentValues::new(1 << 20, 0);
         keep(&recent, b"key", 10, b"old");
         assert_eq!(find(&recent, b"key", 9), Some(b"old".to_vec()));
         assert_eq!(find(&recent, b"key", 30), Some(b"old".to_vec()));
@@ -247,7 +267,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_forgotten_and_never_mistaken() {
-        let recent = RecentValues::new(64 * 1024);
+        let recent = RecentValues::new(64 * 1024, 0);
         let value = |at: u32, bytes: usize| vec![at as u8; bytes];
         let mut found = 0;
         for at in 0..20_000u32 {

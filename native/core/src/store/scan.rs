@@ -34,7 +34,10 @@ impl Store {
                 let id = self.views().lock().pin(view.clone(), now_ms)?;
                 (view, id)
             }
-            id => (self.views().lock().get(id, group, now_ms)?, id),
+            id => match self.cut_at(id, plan.first) {
+                Some(view) => (view, id),
+                None => (self.views().lock().get(id, group, now_ms)?, id),
+            },
         };
         let page = page(&view, &plan);
         let more = matches!(page, Ok((_, true)));

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::burst::{Burst, Context};
+use super::cuts::Cuts;
 use super::database::Database;
 use super::digest::Digested;
 use super::fronts::{Front, Fronts};
@@ -67,6 +68,7 @@ pub struct ApplyMode {
 /// Dropping it does not flush; what is not flushed is applied again from the log. A `ReadView` keeps the files open.
 pub struct Store {
     views: Mutex<Views>,
+    pub(super) cuts: Mutex<Cuts>,
     pub(super) writing: Mutex<Writing>,
     pub(super) fronts: Fronts,
     pub(super) published: Mutex<Published>,
@@ -129,11 +131,12 @@ impl Store {
         }
         Ok(Store {
             views: Mutex::new(Views::new(options.view_seed, options.limits)),
+            cuts: Mutex::default(),
             writing: Mutex::default(),
             fronts,
             published: Mutex::new(published),
             database,
-            recent: RecentValues::new(options.recent_bytes()),
+            recent: RecentValues::new(options.recent_bytes(), options.view_seed),
             digested: Mutex::default(),
             deletions: AtomicU32::new(0),
             written: AtomicU64::new(0),
@@ -282,7 +285,8 @@ impl Store {
     /// Sizes and states, for metrics. Some microseconds.
     pub fn status(&self) -> StoreStatus {
         let sessions = self.fronts.sessions();
-        status(&self.database, self.views.lock().len(), sessions)
+        let views = self.views.lock().len() + self.cuts.lock().len();
+        status(&self.database, views, sessions)
     }
 
     /// RocksDB slows writes down, or has stopped them, because flushes or compactions lag.

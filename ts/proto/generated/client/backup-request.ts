@@ -7,6 +7,7 @@ import * as flatbuffers from 'flatbuffers';
 /**
  * One step of a backup. backup: a number that the client has drawn for it. replica: who makes it; 0 in the first request, which
  * whoever gets it takes. part: 0, 1, 2 and so on; the last one again when its answer was lost; 2^32 - 1: nothing more is wanted.
+ * cut: between nodes, the cut of which one shard is wanted.
  */
 export class BackupRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -41,8 +42,13 @@ part():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+cut():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 10);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startBackupRequest(builder:flatbuffers.Builder) {
-  builder.startObject(3);
+  builder.startObject(4);
 }
 
 static addBackup(builder:flatbuffers.Builder, backup:bigint) {
@@ -57,16 +63,21 @@ static addPart(builder:flatbuffers.Builder, part:number) {
   builder.addFieldInt32(2, part, 0);
 }
 
+static addCut(builder:flatbuffers.Builder, cut:bigint) {
+  builder.addFieldInt64(3, cut, BigInt('0'));
+}
+
 static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, replica:number, part:number):flatbuffers.Offset {
+static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, replica:number, part:number, cut:bigint):flatbuffers.Offset {
   BackupRequest.startBackupRequest(builder);
   BackupRequest.addBackup(builder, backup);
   BackupRequest.addReplica(builder, replica);
   BackupRequest.addPart(builder, part);
+  BackupRequest.addCut(builder, cut);
   return BackupRequest.endBackupRequest(builder);
 }
 }

@@ -171,6 +171,18 @@ impl Attachment {
         self.with(|core| Ok(core.store.due_at(group)))
     }
 
+    /// See `Store::pin_cut`.
+    pub fn pin_cut(&self, cut: u64, group: u32) -> Result<(), EngineError> {
+        self.live(|core| core.store.pin_cut(cut, group).map_err(|e| store_error(&e)))
+    }
+
+    pub fn close_cut(&self, cut: u64) -> Result<(), EngineError> {
+        self.with(|core| {
+            core.store.close_cut(cut);
+            Ok(())
+        })
+    }
+
     pub fn close_view(&self, view: u64) -> Result<(), EngineError> {
         self.with(|core| {
             core.store.close_view(view);

@@ -14,9 +14,9 @@ impl Attachment {
         self.ask_snapshots(Request::Create { group }, tag)
     }
 
-    /// Begins a snapshot of what is applied now for somebody who reads along. Answered with its number: u32.
-    pub fn open_stream(&self, group: u32, tag: u32) -> Result<(), EngineError> {
-        self.ask_snapshots(Request::Stream { group }, tag)
+    /// Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along. Answered with its number: u32.
+    pub fn open_stream(&self, group: u32, cut: u64, tag: u32) -> Result<(), EngineError> {
+        self.ask_snapshots(Request::Stream { group, cut }, tag)
     }
 
     /// Answered with its next bytes; with nothing when all were handed out.

@@ -54,8 +54,8 @@ const PART_SUFFIX: &str = ".part";
 pub(crate) enum Request {
     /// One of the present.
     Create { group: u32 },
-    /// One of the present is going to be read along, and not kept.
-    Stream { group: u32 },
+    /// One of a cut, or with 0 of the present, is going to be read along, and not kept.
+    Stream { group: u32, cut: u64 },
     /// The next bytes of it.
     StreamNext { stream: u32 },
     /// One is going to come.

@@ -3,7 +3,7 @@
 //!
 //! SAFETY: a backup holds everything that was applied when it was asked for.
 //! Claim:   it is the state of one moment, not before the request came in.
-//! Why:     each stream has a view of its own, opened by the request; none is shared with a snapshot that was begun before.
+//! Why:     each stream has a view of its own, opened by the request or its cut; none is shared with a snapshot that was begun before.
 //! Rests:   as `make.rs`.
 //! Checked: engine_snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
 
@@ -30,20 +30,24 @@ pub(super) struct Stream {
     rest: Option<(Export, Encoder)>,
 }
 
-/// Begins one. Answers its number.
+/// Begins one, of a cut or with 0 of the present. Answers its number.
 pub(super) fn begin(
     core: &Core,
     work: &mut Work,
     group: u32,
+    cut: u64,
     reader: Arc<Queues>,
 ) -> Result<[u8; 4], EngineError> {
-    if work.is_installing(group) {
+    if cut == 0 && work.is_installing(group) {
         return Err(busy("a snapshot is being installed"));
     }
     if work.streams.len() >= STREAMS_MAX {
         return Err(busy("too many backups are being read"));
     }
-    let export = export(core, group)?;
+    let export = match cut {
+        0 => export(core, group)?,
+        _ => core.store.export_cut(cut, group).ok_or_else(given_up)?,
+    };
     let header = header_of(core, group, &export, work.made);
     work.made += 1;
     let mut bytes = Vec::new();
@@ -65,8 +69,7 @@ pub(super) fn next(work: &mut Work, number: u32) -> Result<Vec<u8>, EngineError>
         .iter_mut()
         .find(|stream| stream.number == number);
     let Some(stream) = found else {
-        let why = "the backup was given up";
-        return Err(EngineError::new(ErrorCode::SnapshotLost, why));
+        return Err(given_up());
     };
     if let Some(header) = stream.header.take() {
         return Ok(header);
@@ -85,6 +88,10 @@ pub(super) fn next(work: &mut Work, number: u32) -> Result<Vec<u8>, EngineError>
         stream.rest = Some((export, encoder));
     }
     Ok(bytes)
+}
+
+fn given_up() -> EngineError {
+    EngineError::new(ErrorCode::SnapshotLost, "the backup was given up")
 }
 
 /// Nobody reads it any more.

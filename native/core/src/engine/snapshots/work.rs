@@ -163,8 +163,8 @@ fn begin(core: &Core, work: &mut Work, job: Job) {
     };
     match request {
         Request::Create { group } => make::begin(core, work, group, asker),
-        Request::Stream { group } => {
-            let begun = stream::begin(core, work, group, asker.queues.clone());
+        Request::Stream { group, cut } => {
+            let begun = stream::begin(core, work, group, cut, asker.queues.clone());
             asker.tell(begun.as_ref().map(|number| &number[..]));
         }
         Request::StreamNext { stream } => {

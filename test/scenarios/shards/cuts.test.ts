@@ -1,0 +1,163 @@
+// Cuts: scans with a snapshot, and backups, over several shards.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
+import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
+import { buffer } from 'node:stream/consumers';
+import { isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { entriesOf } from '../../simulation/backup-file.js';
+import { codeOf } from '../../kv/frames.js';
+import { Asker } from '../../kv/simulation.js';
+import { at, backedUp, checkStairs, climb, countSteps, delayStep, many, repeat, scanned, threeShards, views } from './moments.js';
+import { ShardedStore } from './store.js';
+
+const shardOf = async (store: ShardedStore, n: number): Promise<number> => (await store.query()).shards[n - 1]?.id ?? 0;
+
+/** A scan that has told its first entry. What this returns reads the values of the rest. */
+async function begun(store: ShardedStore, kv = store.text): Promise<() => Promise<string[]>> {
+  const scan = kv.scan({ snapshot: true })[Symbol.asyncIterator]();
+  await store.wait(scan.next());
+  const rest = async (): Promise<string[]> => {
+    const { done, value } = await scan.next();
+    return done ? [] : [value.value, ...(await rest())];
+  };
+  return () => store.wait(rest());
+}
+
+test('scans, backups and getMany show one moment while shards split and change their leaders', async () => {
+  await using store = await threeShards(1911);
+  const reads = [
+    () => scanned(at(store, 1)),
+    async () => (await scanned(at(store, 2), { reverse: true, consistency: 'stale' })).reverse(),
+    () => many(store.text),
+    () => backedUp(store),
+  ];
+  const writer = repeat(store, () => climb(store.text));
+  const readers = reads.map((read) => repeat(store, () => read().then(checkStairs)));
+  for (const key of ['15', '25', '35']) {
+    await store.wait(store.cluster.split(key));
+    await store.wait(store.cluster.lead(1 + store.below(3), { shard: await shardOf(store, 3) }));
+    await store.pass(150);
+  }
+  for (const stop of [writer, ...readers]) assert.ok((await stop()) > 2);
+  await store.until(() => views(store) === 0, 'the cuts to end', 100);
+});
+
+test('between its pin and the last one a shard shows nothing new, to watchers and followers neither, and reads go on', async () => {
+  await using store = await threeShards(1912);
+  const changes = store.text.watch({ prefix: '2', initial: true })[Symbol.asyncIterator]();
+  await store.wait(changes.next());
+  const echo = changes.next().then(() => store.text.put('3', 'effect'));
+  const scan = scanned(at(store, 1));
+  await delayStep(store, 'pin', 3, 500);
+  const put = store.text.put('2', 'cause');
+  await store.pass(200);
+  assert.equal(await store.wait(store.text.get('2')), '0');
+  assert.equal(await store.wait(at(store, 3).get('2', { consistency: 'stale' })), '0');
+  assert.deepEqual(await store.wait(scan), ['0', '0', '0']);
+  await store.wait(Promise.all([put, echo, changes.return?.()]));
+});
+
+test('a cut is void if a leader was replaced after its pin, though it does not know', async () => {
+  await using store = await threeShards(1913);
+  const { hub } = store.sim;
+  const kv = at(store, 3);
+  const scan = scanned(at(store, 2), { gte: '2' });
+  await delayStep(store, 'pin', 3, 600);
+  // The others hear nothing of Raft from node 2, nor it from them, and take it for dead.
+  hub.weather = (from, to, frame) => ({ delays: [from, to].includes(2) && isRaftFrame(frame) ? [] : [0.2], inOrder: true });
+  CAMPAIGN
+  await store.wait(kv.put('2', 'cause'));
+  await store.wait(kv.put('3', 'effect'));
+  await store.pass(700);
+  hub.weather = null;
+  assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
+});
+
+for (const step of ['drain', 'pin'] as const) {
+  test(`a cut is void if a shard splits ${step === 'pin' ? 'after' : 'before'} its pin`, async () => {
+    await using store = await threeShards(1914);
+    const scan = scanned(at(store, 1), { gt: '2' });
+    await delayStep(store, step, 3, 1_000);
+    await store.wait(store.cluster.split('25'));
+    await store.wait(store.text.put('27', 'cause'));
+    await store.wait(store.text.put('3', 'effect'));
+    assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
+  });
+}
+
+test('a node that vanishes in the midst of its cut holds nobody up for two seconds', async () => {
+  await using store = await threeShards(1915);
+  const kv = at(store, 2);
+  scanned(at(store, 1), { timeoutMs: 500 }).catch(() => undefined);
+  await delayStep(store, 'pin', 3, 100);
+  store.sim.hub.partition([1], [2, 3]);
+  await store.wait(kv.put('2', 'goes on', { timeoutMs: 2_000 }));
+  await store.until(() => views(store) === 0, 'the cut to end', 2_000);
+});
+
+test('a client cannot take the steps of a cut', async () => {
+  await using store = await threeShards(1916);
+  const group = await shardOf(store, 1);
+  const frame = encodeCutRequest({ what: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
+  for (const node of [1, 2]) assert.equal(codeOf(new Asker(store.sim).ask(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
+});
+
+test('a dead shard is named, and makes no other one pause', async () => {
+  await using store = await threeShards(1917, { nodes: 5 });
+  const dead = await shardOf(store, 3);
+  await store.wait(store.cluster.move(dead, [3, 4, 5]));
+  await store.crash(4, 5);
+  const cuts = countSteps(store, 'drain');
+  const message = new RegExp(`shard ${dead} does not answer`);
+  await assert.rejects(store.wait(scanned(store.text, { timeoutMs: 4_000 })), { message });
+  assert.equal(cuts(), 0);
+  assert.deepEqual(await store.wait(scanned(store.text, { lt: '3' })), ['0', '0']);
+});
+
+test('a cut outlasts splits, moves, expiry and a slow reader; what had expired before is not in it', async () => {
+  await using store = await threeShards(1918, { nodes: 4 });
+  const { text, cluster } = store;
+  await store.wait(Promise.all([text.put('3a', 'over', { ttlMs: 20 }), text.put('3b', 'lives', { ttlMs: 900 })]));
+  await store.pass(20);
+  const rest = await begun(store, at(store, 1));
+  const backup = store.sim.node(1).service.backup(() => true);
+  const parts = [(await store.wait(backup.next())).value ?? Buffer.of()];
+  await store.wait(climb(text));
+  await store.wait(cluster.move(await shardOf(store, 3), [1, 2, 4]));
+  await store.wait(cluster.split('25'));
+  store.sim.run(KEPT_MS + 5_000);
+  assert.deepEqual(await rest(), ['0', '0', 'lives']);
+  const entries = entriesOf(Buffer.concat([...parts, await store.wait(buffer(backup))]));
+  assert.deepEqual([entries.get('2')?.value, entries.get('3')?.value], ['0', '0']);
+  await store.wait(cluster.move(await shardOf(store, 4), [1, 2, 3]));
+});
+
+test('a cut ends with its client, its maker or a node that keeps a part', async () => {
+  await using store = await threeShards(1919);
+  const client = await store.connect();
+  await begun(store, client.as('utf8', 'utf8'));
+  assert.equal(views(store), 3);
+  await store.wait(client.close());
+  await store.until(() => views(store) === 0, 'the cut to end', 1_000);
+  const rest = await begun(store, at(store, 1));
+  await begun(store, at(store, 3));
+  await store.crash(3);
+  await assert.rejects(rest(), { code: 'ERAFT_SNAPSHOT_LOST' });
+  store.sim.run(KEPT_MS + 1_000);
+  assert.equal(views(store, [1, 2]), 0);
+});
+
+test('a cut of a hundred shards counts as one view, and a client leaves places for others', async () => {
+  const keys = Array.from({ length: 100 }, (_, i) => String.fromCharCode(0x100 + i));
+  const options = { storage: { viewsMax: 4 } };
+  await using store = await ShardedStore.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
+  await store.wait(Promise.all(keys.map((key) => store.text.put(key, key))));
+  const kv = at(store, 1);
+  const open = [await begun(store, kv), await begun(store, kv)];
+  await assert.rejects(store.wait(scanned(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
+  assert.deepEqual(await store.wait(scanned(at(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })), [keys[49], keys[48]]);
+  assert.deepEqual(await store.wait(backedUp(store)), keys);
+  assert.deepEqual(await store.wait(many(kv, keys)), keys);
+  for (const rest of open) assert.deepEqual(await rest(), keys.slice(1));
+});

@@ -1,0 +1,97 @@
+// For scenarios that read several shards at one moment: three shards with known leaders, and a hand on the steps of cuts.
+import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
+import type { ScanOptions } from '../../../ts/client/key-value.js';
+import { LinkedKeyValue } from '../../../ts/client/linked-key-value.js';
+import { type FrameService, LocalLink } from '../../../ts/client/local-link.js';
+import type { CutStep } from '../../../ts/proto/cut-frames.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { entriesOf } from '../../simulation/backup-file.js';
+import type { Store } from '../../simulation/workload.js';
+import { PATIENCE_MS, type ShardedOptions, ShardedStore } from './store.js';
+
+/** Key `n` is in a shard that node `n` leads, and is '0' at first. */
+export const THREE = ['1', '2', '3'];
+
+export async function threeShards(seed: number, more: Partial<ShardedOptions> = {}): Promise<ShardedStore> {
+  const store = await ShardedStore.open({ seed, nodes: 3, splits: '23', ...more });
+  for (const [i, { id: shard }] of (await store.query()).shards.entries()) {
+    await store.wait(store.cluster.move(shard, [1, 2, 3]));
+    await store.wait(store.cluster.lead(i + 1, { shard }));
+    await store.wait(store.text.put(`${i + 1}`, '0'));
+  }
+  return store;
+}
+
+/** A store in the process of this node. @param service - stands between them */
+export function at(store: ShardedStore, node: number, service: FrameService = store.sim.node(node).service): Store {
+  const { time, random } = store.sim;
+  const clock = new ProcessClock(time);
+  const link = new LocalLink(service);
+  return new LinkedKeyValue({ link, clock, deadlines: clock, random, timeoutMs: PATIENCE_MS }).as('utf8', 'utf8');
+}
+
+export async function scanned(kv: Store, o: ScanOptions = {}): Promise<string[]> {
+  const values: string[] = [];
+  for await (const { value } of kv.scan({ snapshot: true, ...o })) values.push(value);
+  return values;
+}
+
+export async function many(kv: Store, keys = THREE): Promise<(string | undefined)[]> {
+  return (await kv.getMany(keys)).map((entry) => entry?.value);
+}
+
+export async function backedUp({ client }: ShardedStore): Promise<string[]> {
+  return [...entriesOf(await buffer(client.backup())).values()].map(({ value }) => value);
+}
+
+const isStep = (frame: Uint8Array, what: CutStep['what']): boolean => Buffer.from(frame).includes(`"what":"${what}"`);
+
+/** How many such steps have gone from node to node since. */
+export function countSteps({ sim }: ShardedStore, what: CutStep['what']): () => number {
+  let count = 0;
+  sim.hub.onSend = (_from, _to, frame) => {
+    if (isStep(frame, what)) count++;
+  };
+  return () => count;
+}
+
+/** The next such step takes so long to this node. Resolves when the other nodes have done theirs. */
+export async function delayStep(store: ShardedStore, what: CutStep['what'], node: number, ms: number): Promise<void> {
+  const { hub } = store.sim;
+  hub.weather = (_from, to, frame) => {
+    if (to !== node || !isStep(frame, what)) return { delays: [0.2], inOrder: true };
+    hub.weather = null;
+    return { delays: [ms], inOrder: false };
+  };
+  await store.until(() => hub.weather === null, `the step ${what}`, 5_000);
+  await store.pass(20);
+}
+
+export function views({ sim }: ShardedStore, nodes = sim.ids): number {
+  return nodes.reduce((sum, id) => sum + (sim.node(id).metrics().storage?.storeViews ?? 0), 0);
+}
+
+/** Calls `step` again and again. What this returns ends that. */
+export function repeat(store: ShardedStore, step: () => Promise<unknown>): () => Promise<number> {
+  let [isOn, count] = [true, 0];
+  const done = (async () => {
+    for (; isOn; count++) await step();
+    return count;
+  })();
+  return () => {
+    isOn = false;
+    return store.wait(done);
+  };
+}
+
+/** Counts the keys up, one after the other. */
+export async function climb(kv: Store): Promise<void> {
+  for (const key of THREE) await kv.increment(key);
+}
+
+/** Has `climb` ever left them so? */
+export function checkStairs(values: readonly (string | undefined)[]): void {
+  const [a = -1, b = 0, c = 0] = values.map(Number);
+  assert.ok(a >= b && b >= c && c >= a - 1, `the keys were never ${values}`);
+}

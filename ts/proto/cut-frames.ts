@@ -1,0 +1,112 @@
+// Cuts: several shards at one moment. Both frames hold JSON; keys are hexadecimal there, which sorts as they do.
+import type { Bytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+import { DEFAULT_GROUP, FRAME } from './frame.js';
+import { type Check, hasFields, isCount, isFlag, isListOf } from './json-forms.js';
+import { decodeJson, encodeJson } from './json-frames.js';
+import { malformed } from './table.js';
+
+export interface CutRange {
+  readonly first: string;
+  /** Exclusive; empty: to the end. */
+  readonly end: string;
+}
+
+/** A shard as it was at the cut, and the node that keeps its view. */
+export interface CutShard extends CutRange {
+  readonly group: number;
+  readonly node: number;
+}
+
+export interface Cut {
+  readonly id: number;
+  /** Ascending. */
+  readonly shards: readonly CutShard[];
+}
+
+/** Answers what has nothing to tell. */
+export const NO_CUT: Cut = { id: 0, shards: [] };
+
+/** What the node that makes a cut asks of those that lead its shards. */
+export type CutStep =
+  | { readonly what: 'drain'; readonly id: number; readonly shards: readonly CutShard[] }
+  | { readonly what: 'pin' | 'confirm' | 'keep' | 'drop'; readonly id: number };
+
+export type CutRequest =
+  /** `brief`: for one round of point reads. */
+  | { readonly what: 'open'; readonly ranges: readonly CutRange[]; readonly brief: boolean }
+  | { readonly what: 'close'; readonly id: number }
+  | { readonly what: 'look' }
+  | CutStep;
+
+export const hexOf = (key: Bytes): string => Buffer.from(key).toString('hex');
+
+export function keysOf({ first, end }: CutRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
+  return { first: Buffer.from(first, 'hex'), end: Buffer.from(end, 'hex') };
+}
+
+/** The one that has this key. @param shards - ascending */
+export function shardWith<S extends CutRange>(shards: readonly S[], key: string): S | undefined {
+  let [from, to] = [0, shards.length];
+  while (from < to) {
+    const middle = (from + to) >>> 1;
+    if ((shards[middle]?.first ?? '') <= key) from = middle + 1;
+    else to = middle;
+  }
+  const shard = shards[from - 1];
+  return shard !== undefined && (shard.end === '' || key < shard.end) ? shard : undefined;
+}
+
+export const byFirst = (a: CutRange, b: CutRange): number => Number(a.first > b.first) - Number(a.first < b.first);
+
+const isKey: Check = (key) =>
+  typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
+
+/** Ranges that hold keys, ascending and apart. */
+function areRanges(more: Readonly<Record<string, Check>>): Check {
+  const isList = isListOf(hasFields({ first: isKey, end: isKey, ...more }), LIMITS.readKeysMax);
+  const isInPlace = ({ first, end }: CutRange, i: number, all: readonly CutRange[]): boolean =>
+    end === '' ? i === all.length - 1 : first < end && end <= (all[i + 1]?.first ?? end);
+  return (value) => isList(value) && (value as CutRange[]).every(isInPlace);
+}
+
+const isCut = hasFields({ id: isCount, shards: areRanges({ group: isCount, node: isCount }) });
+
+const FORMS = new Map<unknown, Check>([
+  ['open', hasFields({ ranges: areRanges({}), brief: isFlag })],
+  ['look', hasFields({})],
+  ['drain', isCut],
+  ...['close', 'pin', 'confirm', 'keep', 'drop'].map((what) => [what, hasFields({ id: isCount })] as const),
+]);
+
+/** @throws ERAFT_FRAME_TOO_LARGE */
+export function encodeCutRequest(request: CutRequest, group = DEFAULT_GROUP): Uint8Array {
+  return fitting(encodeJson(request, FRAME.cut, group, 0));
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeCutRequest(body: Uint8Array): CutRequest {
+  const request = decodeJson(body, LIMITS.clientFrameBytesMax);
+  if (FORMS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('a request about a cut');
+  return request as CutRequest;
+}
+
+/** @throws ERAFT_FRAME_TOO_LARGE */
+export function encodeCut(cut: Cut, group: number, request: number): Uint8Array {
+  return fitting(encodeJson(cut, FRAME.cutReply, group, request));
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeCut(body: Uint8Array): Cut {
+  const cut = decodeJson(body, LIMITS.clientFrameBytesMax);
+  if (!isCut(cut)) throw malformed('a cut');
+  return cut as Cut;
+}
+
+function fitting(frame: Uint8Array): Uint8Array {
+  const details = { bytes: frame.length, bytesMax: LIMITS.clientFrameBytesMax };
+  if (details.bytes <= details.bytesMax) return frame;
+  const why = 'the bounds of these shards are too long for one message: read fewer shards at one moment';
+  throw new EraftError('ERAFT_FRAME_TOO_LARGE', why, details);
+}
