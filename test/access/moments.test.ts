@@ -8,11 +8,16 @@ guardedTest('one moment of several shards needs the right to read its keys, and 
   for (const key of ['a/5', 'c']) await node.store.cluster.split(key);
   const token = await tokenOf(node.store, 'reader', { read: ['a/', 'c/'] });
   const kv = (await node.client(token)).as('utf8', 'utf8');
-  assert.deepEqual((await kv.getMany(keys)).map((entry) => entry?.value), keys);
+  assert.deepEqual(
+    (await kv.getMany(keys)).map((entry) => entry?.value),
+    keys,
+  );
   const found: string[] = [];
   for await (const { key } of kv.scan({ prefix: 'a/', snapshot: true })) found.push(key);
   assert.deepEqual(found, ['a/1', 'a/9']);
-  assert.equal((await node.ask(token, 'GET /v1/kv?prefix=a/&snapshot=true')).status, 200);
+  assert.equal((await node.ask(token, 'GET /v1/scan?prefix=a/&snapshot=true')).status, 200);
   await assert.rejects(kv.getMany(['a/1', 'b']), { code: 'ERAFT_FORBIDDEN' });
-  await assert.rejects(kv.scan({ gte: 'a/', snapshot: true })[Symbol.asyncIterator]().next(), { code: 'ERAFT_FORBIDDEN' });
+  await assert.rejects(kv.scan({ gte: 'a/', snapshot: true })[Symbol.asyncIterator]().next(), {
+    code: 'ERAFT_FORBIDDEN',
+  });
 });

@@ -164,7 +164,7 @@ test('a read built in bulk is what the schema says', () => {
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), Buffer.concat(keys));
         assert.deepEqual(decodeReadHead(body), {
           linearizable: consistency === 0,
-ofCut: false,
+          ofCut: false,
           noValues: flags === 1,
           minRevision,
           keys: keys.length,

@@ -14,7 +14,6 @@ import { CHANGE, type HistoryPlace } from '../proto/change-frames.js';
 import { COMMAND, drawSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { aborted } from './call.js';
-import { shown } from './cross-shard.js';
 import { askHistory, type HistoryParts, isHistoryLost, mayPass, pause, type Told, tell } from './history.js';
 import type { Held, LockOptions } from './key-value.js';
 import {
@@ -28,6 +27,7 @@ import {
   timeoutOf,
 } from './options.js';
 import { rangeOf } from './range.js';
+import { shown } from './shown.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** Parts of the time to live: after which it is renewed, and for which its holder relies on it. */

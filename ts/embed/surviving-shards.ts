@@ -1,5 +1,5 @@
 import { type JsonBytes, jsonBytes } from '../base/bytes.js';
-import { shown } from '../client/cross-shard.js';
+import { shown } from '../client/shown.js';
 import { replicaAt } from '../host/shard-members.js';
 import type { GroupPlace, Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';

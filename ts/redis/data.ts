@@ -65,15 +65,6 @@ function set(session: Session, words: Words): Answer {
   return isPlain ? session.shared.store.put(key, value).then(() => OK) : session.log({ words, keys: [key] });
 }
 
-function byShard({ shared }: Session, keys: Words): Words[] {
-  const groups = new Map<number, Buffer[]>();
-  for (const key of keys.filter(isPossibleKey)) {
-    const { group } = shared.store.parts.shards.of(key);
-    if (!groups.get(group)?.push(key)) groups.set(group, [key]);
-  }
-  return [...groups.values()];
-}
-
 const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
   EraftError.is(error) && codes.includes(error.code);
 

@@ -17,6 +17,7 @@ import {
   registerFrame,
 } from '../../../ts/proto/command-batch.js';
 import { decodeCloseView, decodeHello, encodeCloseView, encodeHello } from '../../../ts/proto/control-frames.js';
+import { decodeCut, decodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
 import {
@@ -29,7 +30,6 @@ import {
 } from '../../../ts/proto/loans.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
-import { decodeCut, decodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { decodeReadHead, decodeReadKeys, ReadScratch } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
@@ -108,10 +108,12 @@ export const CLIENT_FRAMES: Target = {
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), anyNumbers: true },
   'cut-request': {
-    ...inTable(decodeCutRequest,
+    ...inTable(
+      decodeCutRequest,
       { what: 'open', ranges: [{ first: '', end: '61' }], brief: true },
       { what: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
-      { what: 'pin', id: 2 }),
+      { what: 'pin', id: 2 },
+    ),
     encode: jsonOf,
   },
   cut: { ...inTable(decodeCut, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },

@@ -37,7 +37,7 @@ import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, stream, type Target, withCode } from '../decoder.js';
-import { A, behind, ID, jsonOf, M, NONE, UID, Z } from './forms.js';
+import { A, behind, ID, jsonOf, M, NONE, UID } from './forms.js';
 
 const peerFrame = behind(PEER_PREFIX_BYTES);
 const payload = behind(0);

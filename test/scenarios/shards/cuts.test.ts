@@ -1,17 +1,40 @@
 // Cuts: scans with a snapshot, and backups, over several shards.
 import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { replicaAt } from '../../../ts/host/shard-members.js';
 import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
 import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
-import { buffer } from 'node:stream/consumers';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
-import { entriesOf } from '../../simulation/backup-file.js';
 import { codeOf } from '../../kv/frames.js';
+import { groupAt } from '../../kv/shards.js';
 import { Asker } from '../../kv/simulation.js';
-import { at, backedUp, checkStairs, climb, countSteps, delayStep, many, repeat, scanned, threeShards, views } from './moments.js';
+import { entriesOf } from '../../simulation/backup-file.js';
+import {
+  at,
+  backedUp,
+  checkStairs,
+  climb,
+  countSteps,
+  delayStep,
+  many,
+  repeat,
+  scanned,
+  THREE,
+  threeShards,
+  views,
+} from './moments.js';
 import { ShardedStore } from './store.js';
 
 const shardOf = async (store: ShardedStore, n: number): Promise<number> => (await store.query()).shards[n - 1]?.id ?? 0;
+
+/** Messages of Raft from and to this node are lost; all others arrive. */
+function deafen({ sim }: ShardedStore, node: number): void {
+  sim.hub.weather = (from, to, frame) => ({
+    delays: [from, to].includes(node) && isRaftFrame(frame) ? [] : [0.2],
+    inOrder: true,
+  });
+}
 
 /** A scan that has told its first entry. What this returns reads the values of the rest. */
 async function begun(store: ShardedStore, kv = store.text): Promise<() => Promise<string[]>> {
@@ -45,9 +68,9 @@ test('scans, backups and getMany show one moment while shards split and change t
 
 test('between its pin and the last one a shard shows nothing new, to watchers and followers neither, and reads go on', async () => {
   await using store = await threeShards(1912);
-  const changes = store.text.watch({ prefix: '2', initial: true })[Symbol.asyncIterator]();
-  await store.wait(changes.next());
+  const changes = store.text.watch({ prefix: '2' })[Symbol.asyncIterator]();
   const echo = changes.next().then(() => store.text.put('3', 'effect'));
+  await store.pass(100);
   const scan = scanned(at(store, 1));
   await delayStep(store, 'pin', 3, 500);
   const put = store.text.put('2', 'cause');
@@ -60,31 +83,94 @@ test('between its pin and the last one a shard shows nothing new, to watchers an
 
 test('a cut is void if a leader was replaced after its pin, though it does not know', async () => {
   await using store = await threeShards(1913);
-  const { hub } = store.sim;
-  const kv = at(store, 3);
+  const [shard, kv] = [await shardOf(store, 2), at(store, 3)];
   const scan = scanned(at(store, 2), { gte: '2' });
-  await delayStep(store, 'pin', 3, 600);
-  // The others hear nothing of Raft from node 2, nor it from them, and take it for dead.
-  hub.weather = (from, to, frame) => ({ delays: [from, to].includes(2) && isRaftFrame(frame) ? [] : [0.2], inOrder: true });
-  CAMPAIGN
+  await delayStep(store, 'pin', 3, 300);
+  deafen(store, 2);
+  for (const id of [1, 3]) {
+    const group = groupAt(store.sim, id, shard);
+    group?.node.onUnreachable(group.node.leader);
+    group?.wake();
+  }
+  await store.pass(100);
   await store.wait(kv.put('2', 'cause'));
   await store.wait(kv.put('3', 'effect'));
-  await store.pass(700);
-  hub.weather = null;
+  await store.pass(300);
+  store.sim.hub.weather = null;
   assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
 });
 
-for (const step of ['drain', 'pin'] as const) {
-  test(`a cut is void if a shard splits ${step === 'pin' ? 'after' : 'before'} its pin`, async () => {
-    await using store = await threeShards(1914);
-    const scan = scanned(at(store, 1), { gt: '2' });
-    await delayStep(store, step, 3, 1_000);
-    await store.wait(store.cluster.split('25'));
-    await store.wait(store.text.put('27', 'cause'));
-    await store.wait(store.text.put('3', 'effect'));
-    assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
+test('a cut is void if a leader has written after its pin, as it does when it tries to hand over', async () => {
+  const options = { electionTimeoutMs: 500 };
+  await using store = await threeShards(1921, { options });
+  const shard = await shardOf(store, 2);
+  const kv = at(store, 2);
+  const scan = scanned(kv, { gte: '2' });
+  await delayStep(store, 'pin', 3, 900);
+  const put = kv.put('2', 'cause');
+  await store.pass(10);
+  deafen(store, 1);
+  const group = groupAt(store.sim, 2, shard);
+  assert.ok(group?.node.handOverTo(replicaAt(group.conf, 1)));
+  group?.wake();
+  await store.wait(put);
+  await store.wait(kv.put('3', 'effect'));
+  assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
+});
+
+test('a cut is void if a shard splits before its pin', async () => {
+  await using store = await threeShards(1914);
+  await store.wait(store.text.put('27', 'split off'));
+  const backup = buffer(store.sim.node(1).service.backup(() => true));
+  await delayStep(store, 'drain', 3, 1_000);
+  await store.wait(store.cluster.split('25'));
+  assert.equal(entriesOf(await store.wait(backup)).get('27')?.value, 'split off');
+});
+
+test('nobody sees half of a transfer', async () => {
+  await using store = await threeShards(1922);
+  const transfers = store.sim.ids.map((node) => {
+    const kv = at(store, node);
+    return repeat(store, () =>
+      kv.transact([
+        { increment: `${node}`, by: node },
+        { increment: `${(node % 3) + 1}`, by: -node },
+      ]),
+    );
   });
-}
+  const [two, three] = [at(store, 2), at(store, 3)];
+  const reads = [
+    () => scanned(two, { consistency: 'stale' }),
+    () => backedUp(store),
+    async () => (await three.getMany(THREE, { consistency: 'stale' })).map((entry) => entry?.value),
+  ];
+  const sumOf = (values: readonly unknown[]): number => values.map(Number).reduce((a, b) => a + b);
+  const readers = reads.map((read) => repeat(store, async () => assert.equal(sumOf(await read()), 0)));
+  await store.pass(1_000);
+  for (const stop of [...readers, ...transfers]) assert.ok((await stop()) > 5);
+});
+
+test('keys that are lent to a dead shard make no other one pause', async () => {
+  await using store = await threeShards(1923, { nodes: 5 });
+  const home = await shardOf(store, 3);
+  await store.wait(store.cluster.move(home, [3, 4, 5]));
+  const both = (value: string) =>
+    store.text.transact([
+      { put: '2', value },
+      { put: '3', value },
+    ]);
+  await store.wait(both('before'));
+  await store.pass(200);
+  await store.crash(4, 5);
+  const stuck = both('after');
+  await store.pass(200);
+  const cuts = countSteps(store, 'drain');
+  await assert.rejects(store.wait(scanned(store.text, { lt: '3', timeoutMs: 4_000 })), /waits for one that does not/);
+  assert.equal(cuts(), 0);
+  await store.start(4, 5);
+  await store.wait(stuck);
+  assert.deepEqual(await store.wait(scanned(store.text)), ['0', 'after', 'after']);
+});
 
 test('a node that vanishes in the midst of its cut holds nobody up for two seconds', async () => {
   await using store = await threeShards(1915);
@@ -100,7 +186,8 @@ test('a client cannot take the steps of a cut', async () => {
   await using store = await threeShards(1916);
   const group = await shardOf(store, 1);
   const frame = encodeCutRequest({ what: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
-  for (const node of [1, 2]) assert.equal(codeOf(new Asker(store.sim).ask(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
+  for (const node of [1, 2])
+    assert.equal(codeOf(new Asker(store.sim).ask(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });
 
 test('a dead shard is named, and makes no other one pause', async () => {
@@ -156,7 +243,10 @@ test('a cut of a hundred shards counts as one view, and a client leaves places f
   const kv = at(store, 1);
   const open = [await begun(store, kv), await begun(store, kv)];
   await assert.rejects(store.wait(scanned(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
-  assert.deepEqual(await store.wait(scanned(at(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })), [keys[49], keys[48]]);
+  assert.deepEqual(await store.wait(scanned(at(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })), [
+    keys[49],
+    keys[48],
+  ]);
   assert.deepEqual(await store.wait(backedUp(store)), keys);
   assert.deepEqual(await store.wait(many(kv, keys)), keys);
   for (const rest of open) assert.deepEqual(await rest(), keys.slice(1));

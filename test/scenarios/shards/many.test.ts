@@ -69,7 +69,10 @@ test('a thousand callers read keys that never rest: they share cuts, and writes 
   await store.pass(300);
   const [climbed = 0, ...reads] = await Promise.all([beside, ...readers].map((stop) => stop()));
   for (const stop of heat) await stop();
-  assert.ok(Math.min(...reads) > 1 && climbed > usual / 2, `${Math.min(...reads)} reads; ${climbed} of ${usual} writes`);
+  assert.ok(
+    Math.min(...reads) > 1 && climbed > usual / 2,
+    `${Math.min(...reads)} reads; ${climbed} of ${usual} writes`,
+  );
   assert.ok(cuts() > 0 && cuts() < 100, `${cuts()} cuts`);
   await store.until(() => views(store) === 0, 'the cuts to end', 100);
 });
@@ -78,6 +81,7 @@ test('a node that is cut off answers a stale getMany within a shard, and not bey
   await using store = await threeShards(1904);
   const kv = at(store, 1);
   await store.wait(many(kv));
+  await store.pass(200);
   store.sim.hub.partition([1], [2, 3]);
   const o = { consistency: 'stale', timeoutMs: 500 } as const;
   assert.equal((await store.wait(kv.getMany(['2', '2x'], o)))[0]?.value, '0');

@@ -50,7 +50,10 @@ export class CutDesk {
     this.cutter = new Cutter(context, this.#holds, parts.askPeer);
   }
 
+  /** @throws ERAFT_BAD_REQUEST */
   take(request: CutRequest, pending: Pending): void {
+    const isStep = !['open', 'look', 'close'].includes(request.what);
+    if (isStep && !(pending.from instanceof PeerRequester)) throw malformed('a step of a cut, which is for nodes');
     this.#answer(request, pending)
       .then((cut) => pending.reply(encodeCut(cut, pending.group, pending.request)))
       .catch((error) => this.#context.reject(pending, asEraftError(error)));
@@ -60,8 +63,7 @@ export class CutDesk {
     if (request.what === 'open') return await this.#open(request.ranges, request.brief, pending);
     if (request.what === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
     if (request.what === 'close') this.#end(this.#ticketsOf(pending.from, request.id)[0]);
-    else if (pending.from instanceof PeerRequester) await this.#holds.step(request);
-    else throw malformed('a step of a cut, which is for nodes');
+    else await this.#holds.step(request);
     return NO_CUT;
   }
 

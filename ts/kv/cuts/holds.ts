@@ -75,7 +75,16 @@ export class Holds {
     const { node, applier } = led.shard.group;
     const { lastIndex } = node;
     await this.#round(led);
-    await this.#wait(led, clock.now() + HOLD_MS, () => applier.applied >= lastIndex);
+    const until = clock.now() + HOLD_MS;
+    await this.#wait(led, until, () => applier.applied >= lastIndex);
+    // Keys that are lent to a dead shard do not come back.
+    for (let lent = this.#lentBy(group); lent.length > 0; ) {
+      const { applied } = applier;
+      await this.#wait(led, until, () => applier.applied > applied);
+      if (clock.now() > until) throw spoilt(group, 'has lent keys that do not come back');
+      const still = new Set(this.#lentBy(group));
+      lent = lent.filter((name) => still.has(name));
+    }
     return { group, node: host.membership.id, ...this.#rangeOf(group) };
   }
 
@@ -89,6 +98,7 @@ export class Holds {
     else if (this.has(id)) this.#keep(id);
   }
 
+  /** Transactions end, and no new one gets keys. Other writes go on. */
   async #drain(id: number, shards: readonly CutShard[]): Promise<void> {
     const { clock } = this.#context;
     if (this.#holds.has(id) || this.#holds.size + this.#kept.size >= CUTS_MAX)
@@ -97,9 +107,19 @@ export class Holds {
     const timer = clock.after(HOLD_MS, () => this.#drop(id));
     const hold: Hold = { parts, until: clock.now() + HOLD_MS, timer, ends: [] };
     this.#holds.set(id, hold);
-    await Promise.resolve();
+    const drain = (part: Part): Promise<void> => {
+      let isDrained = false;
+      const pause = part.shard.loans.pause(() => {
+        isDrained = true;
+        this.#context.host.wake();
+      });
+      hold.ends.push(() => pause.end());
+      return this.#wait(part, hold.until, () => isDrained);
+    };
+    await Promise.all(parts.map(drain));
   }
 
+  /** From here on all writes gather. None that a transaction of these shards needs: every one of them is drained. */
   async #pin(id: number): Promise<void> {
     const { parts, ends, until } = this.#holdOf(id);
     const pin = async (part: Part): Promise<void> => {
@@ -189,6 +209,12 @@ export class Holds {
       () => undefined,
     );
     if (!leads(led)) throw deposed(id);
+  }
+
+  /** The names of its loans. */
+  #lentBy(group: number): string[] {
+    const loans = this.#context.machine.loans(group);
+    return loans.filter(({ home }) => home !== group).map(({ name }) => hexOf(name));
   }
 
   #led(group: number): Led {

@@ -265,14 +265,21 @@ impl<'o> Answer<'o> {
         }
     }
 
+    /// Of an absent key. One that is lent has none: its time may be over here, while it lives on for its borrower.
+    fn mark(&self, key: &[u8]) -> u64 {
+        let place = self.view.place();
+        let Some(recent) = self.marks.filter(|_| !place.loans.is_lent(key)) else {
+            return 0;
+        };
+        let stored_key = [&data_prefix(place.data.number())[..], key].concat();
+        recent.mark(&stored_key, self.view.number())
+    }
+
     /// Takes the stored value of the next key.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
         let stored = row.map_or(Ok(None), |row| Stored::open_at(row, self.time))?;
         let Some(stored) = stored else {
-            self.writer.absent(self.marks.map_or(0, |recent| {
-                let prefix = data_prefix(self.view.place().data.number());
-                recent.mark(&[&prefix[..], key].concat(), self.view.number())
-            }));
+            self.writer.absent(self.mark(key));
             return Ok(None);
         };
         let value = (!self.no_values).then_some(stored.bytes);
