@@ -145,3 +145,21 @@ doorTest('a split store serves the same commands, transactions and scripts', asy
   await redis.flushall();
   assert.equal(await redis.dbsize(), 0);
 });
+
+doorTest('MGET and EXISTS see several shards at one moment', async ({ redis, another, store }) => {
+  await redis.set('a', 'token');
+  await store.cluster.split('m');
+  const mover = another();
+  let isMoving = true;
+  const move = async (): Promise<void> => {
+    for (let i = 0; i < 40; i++) await (i % 2 === 0 ? mover.rename('a', 'z') : mover.rename('z', 'a'));
+  };
+  const moved = move().finally(() => {
+    isMoving = false;
+  });
+  while (isMoving) {
+    assert.equal((await redis.mget('a', 'z')).join(''), 'token');
+    assert.equal(await redis.exists('a', 'z'), 1);
+  }
+  await moved;
+});
