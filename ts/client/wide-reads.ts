@@ -7,6 +7,7 @@ import { OpenCut } from './cut.js';
 import type { Range } from './range.js';
 import { mayRead, type ReadCall } from './read-call.js';
 import type { ReadKind } from './read-pipeline.js';
+import { SeenVersions } from './seen-versions.js';
 import type { Shards } from './shards.js';
 import type { SingleRequests } from './single-request.js';
 import { type Sight, type WideParts, WideRead } from './wide-read.js';
@@ -35,6 +36,7 @@ export class WideReads {
   readonly #wide: WideParts;
   readonly #shards: Shards;
   readonly #singles: SingleRequests;
+  readonly #seen = new SeenVersions();
   /** For the next cut: one that was asked for before a call began may be older than it. */
   #waiters: Waiter[] = [];
   #isCutting = false;
@@ -55,7 +57,7 @@ export class WideReads {
 
   // SAFETY: two rounds that agree show the store as it was between them.
   // Claim:   at that moment each key was as both have found it.
-  // Why:     the first round shows that a version had been committed by then, however stale it is. The second one is linearizable, and
+  // Why:     the first round shows that a version had been committed by then, however old it is. The second one is linearizable, and
   //          begins later: so that version had not been replaced yet.
   // Rests:   a key never has one revision twice; an absent one has a mark that changes with each write (store/recent.rs). A
   //          linearizable read waits for the transactions that have borrowed its keys.
@@ -63,11 +65,14 @@ export class WideReads {
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const read = new WideRead(this.#wide, call, keys);
-    let before = await read.round(this.#shards, GLANCE);
+    let before = this.#seen.of(read.keys) ?? (await read.round(this.#shards, GLANCE))?.versions;
     for (let rounds = 1; !call.done; rounds++) {
       const now = await read.round(this.#shards, READ);
-      if (now !== undefined && before !== undefined && agree(before, now)) return read.answer(now);
-      before = now;
+      if (now !== undefined && before !== undefined && agree(before, now.versions)) {
+        this.#seen.keep(read.keys, now.versions);
+        return read.answer(now);
+      }
+      before = now?.versions;
       const ofCut = rounds % COMPARISONS_MAX === 0 ? await this.#fromCut(read) : undefined;
       if (ofCut !== undefined) return read.answer(ofCut);
     }
@@ -128,6 +133,6 @@ export class WideReads {
   }
 }
 
-function agree(a: Sight, b: Sight): boolean {
-  return a.versions.every((version, i) => version !== 0 && version === b.versions[i]);
+function agree(a: readonly number[], b: readonly number[]): boolean {
+  return a.every((version, i) => version !== 0 && version === b[i]);
 }

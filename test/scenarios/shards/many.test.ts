@@ -53,6 +53,22 @@ test('quiet keys of busy shards, absent ones too, are read without a cut, in the
   assert.equal(cuts(), 0);
 });
 
+test('keys that are as the last call found them take one round, and a change is seen', async () => {
+  await using store = await threeShards(1906);
+  let reads = 0;
+  const kv = at(store, 1, {
+    handle(frame, from) {
+      reads++;
+      store.sim.node(1).service.handle(frame, from);
+    },
+  });
+  await store.wait(many(kv, ['1', '2x']));
+  reads = 0;
+  assert.deepEqual([await store.wait(many(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
+  await store.wait(store.text.put('2x', 'new'));
+  assert.deepEqual([await store.wait(many(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);
+});
+
 test('a thousand callers read keys that never rest: they share cuts, and writes go on', async () => {
   await using store = await threeShards(1903);
   const cuts = countSteps(store, 'drain');
