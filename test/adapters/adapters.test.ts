@@ -21,8 +21,8 @@ storesTest('level: many keys in two shards, over a Client', async (open) => {
   await store.cluster.split('level:5');
   assert.deepEqual([...begun, ...(await iterator.all())], keys);
   assert.deepEqual(await db.values({ reverse: true }).all(), keys.toReversed());
-  await assert.rejects(db.batch().del('1').del('9').write(), { code: 'ERAFT_CROSS_SHARD' });
-  assert.deepEqual(await db.getMany(['1', 'none', '9']), ['1', undefined, '9']);
+  await db.batch().put('1', 'one').put('9', 'nine').write();
+  assert.deepEqual(await db.getMany(['1', 'none', '9']), ['one', undefined, 'nine']);
   await db.clear({ reverse: true, limit: keys.length - 2 });
   assert.deepEqual(await db.keys().all(), keys.slice(0, 2));
   await db.put('large', 'x'.repeat(1 << 20));

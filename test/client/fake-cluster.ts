@@ -1,5 +1,6 @@
 // A store of several shards as a client may observe it: groups that split, and nodes that hear of it late.
-import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
+import { decodeBatchKeys, decodeBatchKind } from '../../ts/proto/loans.js';
 import { encodeShardMap, type ShardMap } from '../../ts/proto/shard-map.js';
 import { type Applied, type Asked, Model } from './model.js';
 
@@ -33,7 +34,19 @@ export class FakeCluster {
     }
     const model = this.groups.get(group);
     if (model === undefined) throw new Error(`a frame for group ${group}, which never was`);
-    return model.handle(frame);
+    return kind === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide'
+      ? this.#atHome(model, frame)
+      : model.handle(frame);
+  }
+
+  /** The keys come and go within one moment. */
+  #atHome(home: Model, frame: Uint8Array): Uint8Array {
+    const keys = [...decodeBatchKeys(frameBody(frame)).keys()];
+    const ownerOf = (key: string): Model => this.groups.get(this.groupOf(key)) ?? home;
+    for (const key of keys) carry(key, ownerOf(key), home);
+    const answer = home.handle(frame);
+    for (const key of keys) carry(key, home, ownerOf(key));
+    return answer;
   }
 
   /** Who has the key now. */
@@ -86,6 +99,14 @@ export class FakeCluster {
       .sort((a, b) => Buffer.compare(a.start, b.start));
     this.maps.push({ number: this.maps.length, shards });
   }
+}
+
+function carry(key: string, from: Model, to: Model): void {
+  const name = Buffer.from(key).toString('hex');
+  const stored = from.state.get(name);
+  from.state.delete(name);
+  if (stored !== undefined) to.state.set(name, stored);
+  to.revision = Math.max(to.revision, from.revision);
 }
 
 function isIn({ first, end }: Bounds, key: string): boolean {

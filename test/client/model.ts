@@ -11,6 +11,7 @@ import {
 } from '../../ts/proto/command-batch.js';
 import { decodeCloseView, encodeError, encodeStatusReply } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { decodeBatchKind } from '../../ts/proto/loans.js';
 import { decodeReadHead, decodeReadKeys } from '../../ts/proto/read-batch.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { type EntryAnswer, type Result, readResult, resultBatch, scanPage } from '../proto/answers.js';
@@ -109,7 +110,7 @@ export class Model {
       return session.results.get(head.sequence) ?? resultBatch({ status: 3, count, lastSequence: session.last });
     }
     if (head.sequence !== session.last + 1) return resultBatch({ status: 2, count, lastSequence: session.last });
-    if (!commands.every((command) => this.#has(command)))
+    if (decodeBatchKind(body) !== 'wide' && !commands.every((command) => this.#has(command)))
       return resultBatch({ status: 5, count, lastSequence: session.last });
     session.last = head.sequence;
     const results = this.#evaluate(commands, firstRevision);

@@ -10,6 +10,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import type { Entry } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
+import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import { decodeBatchKind } from '../../ts/proto/loans.js';
 import { FakeCluster } from './fake-cluster.js';
 import { type Bench, benchOf, type Watched, watch } from './fake-link.js';
 import type { Applied } from './model.js';
@@ -66,6 +68,9 @@ class History {
     const trouble = this.random() < 0.3 ? 0 : this.random() * 0.4;
     link.fate = (frame) => {
       if (this.random() >= trouble) return 'answer';
+      const isWide = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide';
+      if (isWide && this.random() < 0.5)
+        return new EraftError('ERAFT_UNAVAILABLE', 'no keys', { shard: cluster.groupOf(this.pick(KEYS)) });
       if (this.random() < 0.5) return this.pick(['lose answer', new EraftError(this.pick(CERTAIN), 'certainly not')]);
       this.#late.push(frame);
       return this.pick(['lose', new EraftError(this.pick(DOUBTFUL), 'in doubt')]);

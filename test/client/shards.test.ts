@@ -106,22 +106,6 @@ test('a map that is out of date is asked for again, ever more slowly, until the 
   assert.equal((await settled(b, b.kv.put('z', ''))).state, 'fulfilled');
 });
 
-test('what needs several keys at one moment works within a shard, and is refused beyond it', async () => {
-  const b = await sharded(['a', 'b', 'y', 'z'], 'm');
-  const both = [{ put: 'a', value: '' }, { delete: 'z' }];
-  for (const when of ['on the way', 'at once']) {
-    const wrong = [b.kv.transact(both)].map((call) => watch<unknown>(call));
-    const good = [b.kv.transact([{ put: 'a', value: '' }, { delete: 'b' }]), b.kv.getMany(['a', 'z'])];
-    await settled(b, Promise.allSettled(good));
-    for (const call of wrong) {
-      assert.deepEqual(told(call), ['ERAFT_CROSS_SHARD', 'not-applied', false], when);
-      assert.match(String(call.error), /"a" and "z" are in two\. Choose keys/);
-    }
-    for (const call of good) await call;
-  }
-  assert.equal((await settled(b, b.text.get('z'))).value, 'vz');
-});
-
 test('a group without a majority holds up none of the others', async () => {
   const b = await sharded([], 'm');
   await settled(b, Promise.all([b.kv.put('a', ''), b.kv.put('z', '')]));

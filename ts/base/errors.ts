@@ -41,7 +41,6 @@ export const ERRORS = {
   ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' }, // a result would pass a limit
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' }, // no common protocol version or feature level
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
-  ERAFT_CROSS_SHARD: { wire: 30, retryable: false, outcome: 'not-applied' }, // needs several shards at one moment
   // The caller.
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },

@@ -31,7 +31,6 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_VERSION: 'install the version that the message names, or update the older side',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the list of peers. If the cluster was replaced by a new one, connect a new client. After a restore, restore every replica from the same backup',
-  ERAFT_CROSS_SHARD: 'make single calls, or choose keys that are in one shard',
   ERAFT_UNAUTHENTICATED:
     'give a valid token (token, --token-file, ERAFT_TOKEN). An administrator makes one with eraft user token',
   ERAFT_FORBIDDEN: 'ask the operator of the cluster for the right that the message names',

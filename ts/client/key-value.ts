@@ -179,7 +179,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
     o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
   ): Promise<{ revision: number; count: number }>;
   compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<T>>;
-  /** All operations or, when a condition fails, none. @throws ERAFT_CROSS_SHARD when the keys are in different shards */
+  /** All operations or, when a condition fails, none. Their keys may be in any shards. */
   transact(ops: readonly Operation[], o?: CallOptions & { when?: readonly Condition[] }): Promise<Decision<T>>;
   /**
    * Waits until all who asked before have had the lock. While it is held, `name` is a key whose revision is the token.

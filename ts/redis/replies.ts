@@ -59,7 +59,6 @@ export function errorReply(error: unknown): Reply | undefined {
 
 function prefixOf({ code, outcome, retryable }: EraftError): string {
   if (outcome === 'unknown') return 'UNCERTAIN';
-  if (code === 'ERAFT_CROSS_SHARD') return 'CROSSSLOT';
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
