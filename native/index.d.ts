@@ -184,6 +184,8 @@ export declare class Engine {
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void
   /** One page of the group's history; the ChangePage comes through `answers`, under `tag`. */
   changes(group: number, tag: number, request: Uint8Array): void
+  /** Passes about `bytes` of keys and values from `first` on. Their size and the last key come through `answers`, under `tag`. */
+  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void
   /** Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`. */
   expired(group: number, tag: number): void
   /** The log time before which no key of the group expires; Infinity: none ever does. */

@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks';
 import { amount, counted, named } from '../ts/base/words.js';
 import { idsOf } from '../ts/doctor/finding.js';
+import { originText, unsplitLines } from '../ts/doctor/splits.js';
 import { type Standing, standingsOf } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import { type Act, ActionButton, leadShard, moveShard, releaseShard, split } from './actions.js';
@@ -54,9 +55,16 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
             </p>
           ),
       )}
+      {unsplitLines(status).map((line) => (
+        <p key={line} class="notice note">
+          {line.charAt(0).toUpperCase() + line.slice(1)}.
+        </p>
+      ))}
       <div class="card">
         <table>
-          <Head names={['Shard', 'From key', 'Nodes', 'State', 'Lag', 'Size', ...(actOnShard ? ['Actions'] : [])]} />
+          <Head
+            names={['Shard', 'From key', 'Nodes', 'State', 'Lag', 'Size', 'Split', ...(actOnShard ? ['Actions'] : [])]}
+          />
           <tbody>
             {listed.slice(page * PAGE_SHARDS, (page + 1) * PAGE_SHARDS).map((shard) => (
               <Row key={shard.id} shard={shard} status={status} act={actOnShard} />
@@ -78,7 +86,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
 }
 
 function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; act: Act }) {
-  const { id, start, state, learners, leader, lags, bytes } = shard;
+  const { id, start, state, learners, leader, lags, bytes, origin } = shard;
   const all = idsOf(status.replicas);
   const [name, tone] = STATES[state];
   const seat = (node: number) => {
@@ -105,6 +113,7 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
       </td>
       <td data-name="Lag">{leader !== null && <Lagging lags={lags} />}</td>
       <td data-name="Size">{bytes > 0 && amount(bytes)}</td>
+      <td data-name="Split">{origin && originText(origin)}</td>
       {act && (
         <td class="actions">
           {[moveShard(shard, all), leadShard(shard), releaseShard(shard)].map((action) => (

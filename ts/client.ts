@@ -2,7 +2,7 @@
 export { EraftError, type ErrorCode, type Outcome } from './base/errors.js';
 export type { TracedCall } from './base/tracing.js';
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
-export type { Cluster, Configuration, NodeInfo, ShardInfo } from './client/cluster.js';
+export type { Cluster, Configuration, NodeInfo, ShardInfo, ShardOrigin, SplitLimits } from './client/cluster.js';
 export type * from './client/key-value.js';
 export type { IssuedToken, Rights, TokenInfo, TokenTimes, User, UserLimits, Users, Whoami } from './client/users.js';
 export type { Compaction } from './proto/backup-frames.js';

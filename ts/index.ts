@@ -3,7 +3,7 @@ export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } f
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
-export type { Cluster, Configuration, NodeInfo, ShardInfo } from './client/cluster.js';
+export type { Cluster, Configuration, NodeInfo, ShardInfo, ShardOrigin, SplitLimits } from './client/cluster.js';
 export type * from './client/key-value.js';
 export type { IssuedToken, Rights, TokenInfo, TokenTimes, User, UserLimits, Users, Whoami } from './client/users.js';
 export type { ServeOptions, Serving } from './embed/doors.js';

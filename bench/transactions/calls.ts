@@ -53,12 +53,23 @@ export async function throughput(store: ShardedStore, options: CallOptions): Pro
   return { ...goal('throughput', what, '×', 0.25, 0.4), ...ratioOf(found, 'rate', '/s') };
 }
 
-export async function getMany(store: ShardedStore, options: CallOptions): Promise<Row> {
+/** Of more keys than a client remembers the versions of. */
+export function getMany(store: ShardedStore, options: CallOptions): Promise<Row> {
+  return readInTurn(store, options, 3_000, 'three keys');
+}
+
+export function getManyAgain(store: ShardedStore, options: CallOptions): Promise<Row> {
+  return readInTurn(store, options, NODES.length, 'three keys that were read lately');
+}
+
+async function readInTurn(store: ShardedStore, options: CallOptions, sets: number, what: string): Promise<Row> {
   const { client } = store;
-  const keysOf = (step: Step, n: number): string[] => NODES.map((i) => keyIn(n + i * step, `read/${i}`));
-  await Promise.all(NODES.flatMap((n) => keysOf(0, n)).map((key) => client.put(key, VALUE)));
-  const found = await compare(store, options, 1, (step, n) => client.getMany(keysOf(step, n)));
-  return { ...goal('getMany', 'three keys: p50, three shards / one', '×', 2.5, 2), ...ratioOf(found, 'p50Ms', ' ms') };
+  const keysOf = (step: Step, n: number): string[] => NODES.map((i) => keyIn(n + i * step, `read/${n % sets}/${i}`));
+  const all = Array.from({ length: sets }, (_, n) => [...keysOf(0, n), ...keysOf(1, n)]).flat();
+  await Promise.all(all.map((key) => client.put(key, VALUE)));
+  const made: [number, number] = [0, 0];
+  const found = await compare(store, options, 1, (step) => client.getMany(keysOf(step, made[step]++)));
+  return { ...goal('getMany', `${what}: p50, three shards / one`, '×', 2.5, 2), ...ratioOf(found, 'p50Ms', ' ms') };
 }
 
 /** Transfers between few accounts, by clients with one call at a time. */

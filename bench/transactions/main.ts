@@ -4,10 +4,10 @@ import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
 import { type Row, render } from '../shards/goals.js';
 import { withStore } from '../shards/store.js';
-import { type CallOptions, contended, getMany, latency, spread, throughput } from './calls.js';
+import { type CallOptions, contended, getMany, getManyAgain, latency, spread, throughput } from './calls.js';
 import { type CutOptions, cut } from './cut.js';
 
-const PARTS = ['latency', 'throughput', 'getMany', 'contended', 'cut'] as const;
+const PARTS = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
 
 async function bench(options: CallOptions & CutOptions, context: BenchContext): Promise<undefined> {
   const parts = options.only ?? PARTS;
@@ -15,7 +15,7 @@ async function bench(options: CallOptions & CutOptions, context: BenchContext): 
   if (parts.some((part) => part !== 'cut')) {
     await withStore(context, 'calls', async (store) => {
       await spread(store);
-      for (const [part, measure] of Object.entries({ throughput, latency, getMany }))
+      for (const [part, measure] of Object.entries({ throughput, latency, getMany, getManyAgain }))
         if (parts.includes(part)) rows.push(await measure(store, options));
       if (parts.includes('contended')) lines.push(await contended(store, options));
     });

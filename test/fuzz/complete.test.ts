@@ -15,6 +15,7 @@ const EXEMPT = Object.values({
     'ts/kv/read-round.ts',
     'ts/kv/read-serving.ts',
     'ts/kv/results.ts',
+    'ts/kv/splitting/by-size.ts',
     'ts/kv/writes.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',

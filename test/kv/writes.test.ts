@@ -1,4 +1,5 @@
 // What waiters are told, matched by index and term.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Group } from '../../ts/host/group.js';
@@ -7,6 +8,7 @@ import type { KvContext } from '../../ts/kv/context.js';
 import { Counters } from '../../ts/kv/metrics.js';
 import { Gauge, Pending } from '../../ts/kv/pending.js';
 import { Results } from '../../ts/kv/results.js';
+import { Meter } from '../../ts/kv/splitting/meter.js';
 import { Writes } from '../../ts/kv/writes.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
@@ -40,7 +42,7 @@ function setUp(): {
     reject: (pending: Pending, error: Parameters<Pending['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
   const group = { node: { commit: 0, durableIndex: 0 } } as unknown as Group<Pending>;
-  const writes = new Writes(context, group, new Gauge(10, 1000));
+  const writes = new Writes(context, group, new Gauge(10, 1000), new Meter(Math.random));
   const machine = {
     results: (out: Uint8Array) => {
       const next = queue.shift();

@@ -17,6 +17,6 @@ test('a controller that was deposed changes nothing that the next one has read',
   await former.load();
   assert.deepEqual(
     [former.pins.get(2), former.leaders.get(2), former.replicas, former.isInDoubt],
-    [[1, 2, 3], 3, 3, false],
+    [[1, 2, 3], 3, undefined, false],
   );
 });

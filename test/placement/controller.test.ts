@@ -1,8 +1,10 @@
 // What the controller orders, with a cluster that does none of it.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Atlas } from '../../ts/cluster/atlas.js';
 import { Controller } from '../../ts/cluster/controller.js';
+import { foundedBy } from '../../ts/proto/group-conf.js';
 import type { GroupWord, ShardFacts } from '../../ts/proto/group-words.js';
 import { MemoryRows } from './rows.js';
 
@@ -25,6 +27,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
     rows: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
     first: 1,
     shardsOfNodeMax: 100,
+    conf: () => foundedBy([1, 2, 3]),
     isSharded: () => true,
     leads: () => true,
     nodes: () => nodes,

@@ -71,6 +71,14 @@ test('a cluster with shards is made anew, and its successor is split, too', asyn
   assert.ok(/ERAFT_WRONG_CLUSTER/.test(after));
 });
 
+test('shards split by themselves under faults, and alike in each run', async () => {
+  const settings = ['replicas=3', 'faults=crash,cut', 'safetyMs=6000', 'anew=false', 'keys=10', 'valueBytes=100'];
+  const run = () => logOf(1, ...settings, 'changeEveryMs=0', 'placeEveryMs=5000', 'splitSize=300', 'splitLoad=10');
+  const log = await run();
+  assert.ok(/a split has made a shard.*size/.test(log));
+  assert.ok(log === (await run()));
+});
+
 test('a store that refuses writes, or a flush, ends its replica, which comes back', async () => {
   const settings = ['replicas=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const log = await logOf(2, ...settings);

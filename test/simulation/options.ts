@@ -18,6 +18,9 @@ export interface RunOptions {
   readonly changeEveryMs: number;
   /** Mean time between two splits and moves of shards, ms of virtual time; 0: there is one shard. */
   readonly placeEveryMs: number;
+  /** Not drawn: set them, beside `placeEveryMs`, to have shards split by themselves over so many bytes, or operations a second. */
+  readonly splitSize: number;
+  readonly splitLoad: number;
   /** Clients also watch, take locks, and write keys that expire. */
   readonly services: boolean;
   /** In the end the cluster is deleted, and another one made in its place, which the clients find. */
@@ -97,6 +100,8 @@ export function drawOptions(seed: number): RunOptions {
     healAll: c.chance(0.7),
     changeEveryMs,
     placeEveryMs,
+    splitSize: 0,
+    splitLoad: 0,
     services: new Chance(seed, 'services').chance(0.3),
     anew: c.chance(0.15) && changeEveryMs === 0,
     ...drawClients(c),

@@ -35,6 +35,7 @@ export function replicaOptions(o: RunOptions): Partial<ReplicaOptions> {
       applyLagBytesMax: o.applyLagBytesMax,
       applyIdleMs: o.applyIdleMs,
       replaceAfterMs: o.replaceAfterMs,
+      splitAfterMs: 3_000,
       proposalFramesMax: o.proposalFramesMax,
       readFramesMax: o.readFramesMax,
       waitingFramesMax: o.waitingFramesMax,

@@ -146,6 +146,7 @@ export class Simulation implements Stage {
       stage: this,
       chance: new Chance(options.seed, 'placer'),
       everyMs: options.placeEveryMs,
+      limits: { size: options.splitSize || null, load: options.splitLoad || null },
       keys: this.#workload.keys,
       note: (text) => this.trace.note(text),
     });

@@ -63,6 +63,11 @@ export class WatchedMachine implements StateMachine {
     return this.#inner.loans(group);
   }
 
+  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void {
+    this.#inner.weigh(group, tag, first, bytes);
+    this.#watch.busy();
+  }
+
   dueAt(group: number): number {
     return this.#inner.dueAt(group);
   }

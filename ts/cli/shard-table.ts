@@ -1,5 +1,7 @@
 // Shards as people read them: in `eraft status` and `eraft shard`.
+
 import type { JsonBytes } from '../base/bytes.js';
+import { originText } from '../doctor/splits.js';
 import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ShardStatus } from '../proto/status.js';
 import { amount, tableOf } from './io.js';
@@ -29,7 +31,7 @@ export function isUnusable({ nodes }: ShardStatus, away: readonly number[]): boo
  * @param away - nodes that cannot be reached
  */
 export function shardTable(shards: readonly ShardStatus[], isNow = true, away: readonly number[] = []): string[] {
-  const rows = [['shard', 'from key', 'nodes', ...(isNow ? ['leader', 'size'] : []), '']];
+  const rows = [['shard', 'from key', 'nodes', ...(isNow ? ['leader', 'size'] : []), 'split', '']];
   for (const shard of shards) {
     const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
     const missing = nodes.filter((node) => away.includes(node));
@@ -42,7 +44,14 @@ export function shardTable(shards: readonly ShardStatus[], isNow = true, away: r
       wantedLeader === null ? '' : `${wantedLeader} is to lead`,
     ];
     const remark = remarks.filter((each) => each !== '').join('; ');
-    rows.push([String(id), readableKey(start), nodes.join(', '), ...moments, remark]);
+    rows.push([
+      String(id),
+      readableKey(start),
+      nodes.join(', '),
+      ...moments,
+      shard.origin ? originText(shard.origin) : '-',
+      remark,
+    ]);
   }
   return tableOf(rows);
 }

@@ -1,4 +1,5 @@
 // Who belongs to the cluster, where its shards live, and how both are changed.
+
 import { type Bytes, byteLength, copyBytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -13,6 +14,7 @@ import {
   type NodeInfo,
 } from '../proto/members.js';
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../proto/placement.js';
+import { chosenOf, isLimit, SPLIT_LIMITS_MIN, type SplitLimits, splitLimitsOf } from '../proto/splitting.js';
 import { asker, type CopyParts } from './copies.js';
 import type { CallOptions } from './key-value.js';
 import { demandInteger, demandOptions } from './options.js';
@@ -20,6 +22,7 @@ import { type Configuration, configurationOf } from './placement.js';
 import { keyEmpty, keyTooLarge } from './write-intake.js';
 
 export type { NodeInfo } from '../proto/members.js';
+export type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 export type { Configuration, ShardInfo } from './placement.js';
 
 type LeadOptions = CallOptions & { readonly shard?: number | undefined };
@@ -52,6 +55,12 @@ export interface Cluster {
   release(shard: number, o?: CallOptions): Promise<Configuration>;
   /** Each shard is to live on so many nodes: an odd number. Resolves when that is known; then shards begin to move. */
   setReplicas(count: number, o?: CallOptions): Promise<Configuration>;
+  /**
+   * Shards split by themselves over these limits. One that is not named stays as it is; null turns it off. Resolves with both.
+   *
+   * @param limits - `size`: at least 1 MiB, at first 8 GiB. `load`: at least 100, at first 50,000
+   */
+  setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits>;
 }
 
 export class LinkedCluster implements Cluster {
@@ -118,6 +127,11 @@ export class LinkedCluster implements Cluster {
     return await this.#changeShards({ what: 'replicas', count: oddOf(count) }, o);
   }
 
+  async setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits> {
+    const asked = this.#askMembers('the change of limits', { what: 'limits', ...limitsOf(limits) }, o);
+    return splitLimitsOf((await change(asked, o)).splitLimits);
+  }
+
   async #changeMembers(request: MembersRequest, o: CallOptions | undefined): Promise<readonly NodeInfo[]> {
     return (await change(this.#askMembers('the change of members', request, o), o)).nodes;
   }
@@ -160,6 +174,16 @@ export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): 
 function idOf(value: number, name: string): number {
   demandInteger(value, name, 1);
   return value;
+}
+
+function limitsOf(limits: Partial<SplitLimits>): Partial<SplitLimits> {
+  if (typeof limits !== 'object' || limits === null) throw new TypeError('limits must be an object: { size, load }');
+  for (const [by, limit = null] of Object.entries(limits)) {
+    if (by !== 'size' && by !== 'load') throw new TypeError(`there is no limit ${by}: name size or load`);
+    if (limit !== null && !(isLimit(limit) && limit >= SPLIT_LIMITS_MIN[by]))
+      throw new RangeError(`${by} must be null, or a whole number from ${SPLIT_LIMITS_MIN[by]} to 2^50, not ${limit}`);
+  }
+  return chosenOf(limits);
 }
 
 function oddOf(count: number): number {

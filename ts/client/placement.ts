@@ -1,6 +1,8 @@
 // Shards as the library tells them, and as JSON does.
+
 import { jsonBytes, type OwnBytes } from '../base/bytes.js';
 import type { Configuration as Told, ShardInfo as ToldShard } from '../proto/placement.js';
+import type { ShardOrigin } from '../proto/splitting.js';
 import type { ShardStatus } from '../proto/status.js';
 
 /** A range of keys, and where it lives. */
@@ -24,6 +26,8 @@ export interface ShardInfo {
   readonly wanted: readonly number[];
   /** The node that `lead` has named, if any. */
   readonly wantedLeader: number | null;
+  /** Why there is this shard; null: the store was never split. */
+  readonly origin: ShardOrigin | null;
 }
 
 /** Which shards there are, and where. Each change of that makes a configuration with the next number. */
@@ -46,6 +50,7 @@ function shardOf(told: ToldShard): ShardInfo {
     end: end === '' ? undefined : bytesOf(end),
     nodes: [...nodes].sort((a, b) => a - b),
     ...{ learners, leader: leader === 0 ? null : leader, bytes, pinned, wanted, wantedLeader },
+    origin: told.origin ?? null,
   };
 }
 

@@ -3,7 +3,6 @@ import type { SystemCommand } from '../proto/system-frames.js';
 import { digits, type Rows } from './rows.js';
 
 const REPLICAS = 'setting/replicas';
-const REPLICAS_DEFAULT = 3;
 const EDITION = 'edition/';
 const EDITIONS_KEPT = 1_000;
 
@@ -100,7 +99,7 @@ export class Choices {
   /** The node that is to lead it, whenever it can. */
   readonly leaders: ByShard<number>;
   readonly #rows: Fenced;
-  #replicas = REPLICAS_DEFAULT;
+  #replicas: number | undefined;
 
   constructor(rows: Rows) {
     this.#rows = new Fenced(rows);
@@ -108,8 +107,8 @@ export class Choices {
     this.leaders = new ByShard(this.#rows, 'leader/');
   }
 
-  /** Of each shard without a pin. */
-  get replicas(): number {
+  /** Of each shard without a pin, if somebody has said so. */
+  get replicas(): number | undefined {
     return this.#replicas;
   }
 
@@ -122,7 +121,7 @@ export class Choices {
     await this.#rows.takeOver();
     await this.pins.load();
     await this.leaders.load();
-    this.#replicas = Number((await this.#rows.scan(REPLICAS)).get(REPLICAS) ?? REPLICAS_DEFAULT);
+    this.#replicas = Number((await this.#rows.scan(REPLICAS)).get(REPLICAS)) || undefined;
   }
 
   async setReplicas(count: number): Promise<void> {

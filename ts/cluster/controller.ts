@@ -1,18 +1,23 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import type { GroupConf } from '../proto/group-conf.js';
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
-import type { Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
+import type { Configuration, Outgrown, PlacementRequest, ShardInfo } from '../proto/placement.js';
+import { splitLimitsOf } from '../proto/splitting.js';
 import { type Atlas, FIRST_SHARD } from './atlas.js';
 import { Choices } from './choices.js';
 import { History } from './history.js';
 import { type PlanNode, planPlacement } from './plan.js';
 import type { Rows } from './rows.js';
+import { lackOfRoom, objectionTo, textOf } from './split-rules.js';
 
 export interface ControllerPorts {
   readonly atlas: Atlas;
   readonly rows: Rows;
   /** The group that all nodes belong to; once there are several shards, it holds the cluster's own rows. */
   readonly first: number;
+  /** Of that group. */
+  readonly conf: () => GroupConf;
   /** No split gives a node more. */
   readonly shardsOfNodeMax: number;
   /** Has it been split ever? */
@@ -27,6 +32,7 @@ export interface ControllerPorts {
   readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
 
+const REPLICAS_DEFAULT = 3;
 const LOOK_MS = 200;
 const AGAIN_MS = 1_000;
 /** Shards that move at the same time. */
@@ -79,9 +85,10 @@ export class Controller {
     this.#choices = new Choices(ports.rows);
   }
 
-  /** Of each shard, unless it is pinned. */
+  /** Of each shard, unless it is pinned. A store that splits by itself loses no copies by that: each voter had one. */
   get replicas(): number {
-    return this.#choices.replicas;
+    const isByHand = this.#o.atlas.find(FIRST_SHARD)?.origin?.by === 'hand';
+    return this.#choices.replicas ?? Math.max(REPLICAS_DEFAULT, isByHand ? 0 : this.#o.conf().voters);
   }
 
   /** The configuration of now, as far as this node knows. */
@@ -167,7 +174,7 @@ export class Controller {
     await this.#endChoices();
     if (now - this.#planned.at < LOOK_MS) return;
     // It is planned anew when something has changed; and now and then while something is missing, since orders may get lost.
-    const state = JSON.stringify([this.#o.atlas.version, this.#choices, this.#o.nodes()]);
+    const state = JSON.stringify([this.#o.atlas.version, this.#choices, this.replicas, this.#o.nodes()]);
     if (state === this.#planned.state && (this.#planned.isSo || now - this.#planned.at < AGAIN_MS)) return;
     this.#planned = { state, at: now, isSo: false };
     const isSo = this.#place(now);
@@ -185,10 +192,9 @@ export class Controller {
 
   /** Shards of which nobody has told since this node has started: none of their nodes may run. They live where they lived last. */
   #remember(): void {
-    for (const { shard: group, start, end, nodes, learners } of this.#history.shards) {
-      const [from, to] = [start, end].map((key) => Buffer.from(key, 'base64').toString('latin1'));
+    for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
       const unknown = { term: 0, index: 0, conf: 0, leader: 0, over: false, bytes: 0, system: false };
-      this.#o.atlas.learn({ group, start: from ?? '', end: to ?? '', nodes, learners, ...unknown });
+      this.#o.atlas.learn({ group, start: textOf(start), end: textOf(end), nodes, learners, origin, ...unknown });
     }
   }
 
@@ -224,8 +230,9 @@ export class Controller {
   async #isGranted(wish: Wish): Promise<boolean> {
     const { request } = wish;
     if (request.what === 'shards') return true;
-    if (request.what === 'split') return await this.#split(wish, Buffer.from(request.key, 'base64').toString('latin1'));
+    if (request.what === 'split') return await this.#split(wish, textOf(request.key));
     if (this.#choices.isInDoubt) return false;
+    if (request.what === 'outgrown') return await this.#relieve(wish, request);
     if (request.what === 'replicas') {
       this.#demandShards();
       await this.#choices.setReplicas(request.count);
@@ -266,29 +273,38 @@ export class Controller {
     throw new EraftError('ERAFT_BAD_REQUEST', `the store is one shard, which was never split. ${advice}`);
   }
 
-  async #split(wish: Wish, key: string): Promise<boolean> {
-    const { atlas, first, order, rows } = this.#o;
+  /** @throws EraftError why the shard is not to split by itself */
+  async #relieve(wish: Wish, request: Outgrown): Promise<boolean> {
+    const { atlas, conf, nodes, shardsOfNodeMax } = this.#o;
+    const key = textOf(request.key);
+    const shard = atlas.shardOf(key || textOf(request.start));
+    if (shard === undefined) return false;
+    if (key !== '' && shard.start === key) return true;
+    // One after the other, so that each is judged by what the others have made.
+    if (this.#wishes.find((other) => other.request.what === 'outgrown') !== wish) return false;
+    const { shards } = atlas;
+    const limits = splitLimitsOf(conf().splitLimits);
+    const now = { shards, limits, nodes: nodes(), replicas: this.replicas, choices: this.#choices };
+    const why = objectionTo(request, shard, now) || lackOfRoom(shard, shards, shardsOfNodeMax);
+    if (why !== '') throw new EraftError('ERAFT_BAD_REQUEST', why);
+    return key === '' || (await this.#split(wish, key, request));
+  }
+
+  async #split(wish: Wish, key: string, cause?: Outgrown): Promise<boolean> {
+    const { atlas, first, order, rows, shardsOfNodeMax } = this.#o;
+    const why = (from: number) =>
+      cause && { end: textOf(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
     if (!this.#isSharded) {
-      order({ what: 'split', group: first, id: FIRST_SHARD, key: '' });
+      order({ what: 'split', group: first, id: FIRST_SHARD, key: '', ...why(first) });
       return false;
     }
     const shard = atlas.shardOf(key);
     if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
-    this.#demandRoom(shard);
+    const lack = lackOfRoom(shard, atlas.shards, shardsOfNodeMax);
+    if (lack !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${lack}`);
     if (wish.id === 0) wish.id = FIRST_SHARD + (await rows.next('groups'));
-    order({ what: 'split', group: shard.group, id: wish.id, key });
+    order({ what: 'split', group: shard.group, id: wish.id, key, ...why(shard.group) });
     return false;
-  }
-
-  /** @throws EraftError when one of its nodes cannot take another shard */
-  #demandRoom({ nodes }: ShardFacts): void {
-    const { shards } = this.#o.atlas;
-    const { shardsOfNodeMax } = this.#o;
-    if (shards.length < shardsOfNodeMax) return;
-    const full = nodes.find((node) => shards.filter((other) => other.nodes.includes(node)).length >= shardsOfNodeMax);
-    if (full === undefined) return;
-    const why = `node ${full} has ${shardsOfNodeMax} shards, and takes no more`;
-    throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${why}. Add nodes first`);
   }
 
   async #move({ group, nodes, learners, leader }: ShardFacts, to: readonly number[]): Promise<boolean> {
@@ -322,7 +338,7 @@ export class Controller {
       const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
       return { group, nodes: now, leader, pinned, wantedLeader: this.#choices.leaders.get(group) };
     });
-    const { placements, leaders } = planPlacement(known, asPlanned, this.#choices.replicas);
+    const { placements, leaders } = planPlacement(known, asPlanned, this.replicas);
     const isFit = (to: readonly number[]): boolean => known.every((node) => node.isFit || !to.includes(node.id));
     const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
     const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group)); // others cannot move
@@ -342,13 +358,13 @@ export class Controller {
     return isSo;
   }
 
-  #infoOf({ group, start, nodes, learners, leader, bytes }: ShardFacts, end: string): ShardInfo {
+  #infoOf({ group, start, nodes, learners, leader, bytes, origin }: ShardFacts, end: string): ShardInfo {
     const wanted = this.#choices.pins.get(group);
     return {
       shard: group,
       start: Buffer.from(start, 'latin1').toString('base64'),
       end: Buffer.from(end, 'latin1').toString('base64'),
-      ...{ nodes, learners, leader, bytes, pinned: wanted !== undefined },
+      ...{ nodes, learners, leader, bytes, origin, pinned: wanted !== undefined },
       wanted: wanted ?? [],
       wantedLeader: this.#choices.leaders.get(group),
     };

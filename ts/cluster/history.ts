@@ -83,13 +83,14 @@ export class History {
       return;
     }
     this.#number = number;
-    for (const { shard, nodes, learners } of shards.filter((each) => later.has(each.shard))) {
+    for (const { shard, nodes, learners, origin } of shards.filter((each) => later.has(each.shard))) {
       const change = learners.length > 0 ? 'a shard is moving' : 'a shard has changed';
       this.#logger?.info(this.#shards.has(shard) ? change : 'a split has made a shard', {
         configuration: number,
         shard,
         nodes,
         learners,
+        ...(!this.#shards.has(shard) && origin),
       });
     }
     for (const [shard, versions] of later) this.#shards.set(shard, versions);

@@ -10,10 +10,11 @@ export function joined(a: ShardFacts, b: ShardFacts): ShardFacts {
   // An index of members is not the same everywhere: a snapshot brings them with its own.
   const { nodes, learners, conf, term, leader, over } = isLater(b, a) ? b : a;
   const { index, bytes } = b.index > a.index ? b : a;
+  const origin = a.origin ?? b.origin;
   return {
     ...{ group: a.group, start: a.start, end: firstOf(a.end, b.end), system: a.system || b.system },
     ...{ nodes, learners, conf, leader, term, over: over || (a.term === b.term && (a.over || b.over)) },
-    ...{ bytes, index },
+    ...{ bytes, index, ...(origin && { origin }) },
   };
 }
 

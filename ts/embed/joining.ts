@@ -89,12 +89,20 @@ async function askAtPeerPort(
 }
 
 /** What the cluster has said, as its replica needs it. */
-export function joinedOf({ founders, index, nextId, voters, level, nodes }: MembersReply, { uid }: Newcomer): Joined {
+export function joinedOf(
+  { founders, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
+  { uid }: Newcomer,
+): Joined {
   const own = nodes.find((node) => node.uid === uid);
   if (own === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the cluster has not taken this replica in');
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
     { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },
   ]);
-  return { id: own.id, founders, index, conf: { members: new Map(members), nextId, voters, level, parent: 0 } };
+  return {
+    id: own.id,
+    founders,
+    index,
+    conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },
+  };
 }

@@ -72,13 +72,14 @@ function begin(
 }
 
 /** The members of the new cluster: this replica. Those who join it vote until there are as many voters as before. */
-function alone({ members, nextId, voters, level }: GroupConf, id: number, uid: string): GroupConf {
+function alone({ members, nextId, voters, level, splitLimits }: GroupConf, id: number, uid: string): GroupConf {
   const address = members.get(id)?.address ?? '';
   return {
     members: new Map([[id, { uid, role: ROLE.voter, address }]]),
     nextId: Math.max(nextId, id + 1, ...[...members.keys()].map((taken) => taken + 1)),
     voters,
     level,
+    splitLimits,
     parent: 0,
   };
 }

@@ -127,7 +127,7 @@ export class Census<W> {
       ...{ group: id, start, end, system: place.system },
       ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), conf: confIndex },
       ...{ leader: term === 0 ? 0 : this.#o.id, term, over: false },
-      ...{ bytes: place.bytes, index: applier.applied },
+      ...{ bytes: place.bytes, index: applier.applied, origin: conf.origin },
     };
   }
 }

@@ -3,6 +3,7 @@ import { whyNotIn } from '../base/feature-level.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../proto/group-conf.js';
 import type { Change } from '../proto/members.js';
 import { countOf, nodeOf, replicaOn } from '../proto/replica-ids.js';
+import { chosenOf, type SplitLimits } from '../proto/splitting.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { replicaAt } from './shard-members.js';
 
@@ -34,6 +35,8 @@ export function changed(conf: GroupConf, change: Change | Placing, view: MemberV
       return replaced(conf, change.id, change.by, view);
     case 'voters':
       return conf.voters === change.count ? conf : { ...conf, voters: change.count };
+    case 'limits':
+      return limited(conf, change);
     case 'place':
       return placed(conf, change.nodes, view);
     case 'drop':
@@ -185,6 +188,12 @@ function placed(conf: GroupConf, nodes: readonly number[], view: MemberView): Gr
   if (!ready || 2 * there <= replicas.length) return null;
   const members = replicas.map((id) => [id, { uid: null, role: ROLE.voter, address: '' }] as const);
   return { ...conf, members: new Map(members), voters: replicas.length };
+}
+
+function limited(conf: GroupConf, chosen: Partial<SplitLimits>): GroupConf {
+  const { size, load } = conf.splitLimits ?? {};
+  const splitLimits = { ...conf.splitLimits, ...chosenOf(chosen) };
+  return splitLimits.size === size && splitLimits.load === load ? conf : { ...conf, splitLimits };
 }
 
 function dropped(conf: GroupConf, replica: ReplicaId): GroupConf {

@@ -3,6 +3,7 @@ import { type FeatureLevel, infoOf } from '../base/feature-level.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
+import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table.js';
 import type { Append, Message, ReplicaId } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
@@ -365,11 +366,11 @@ export class Group<W> implements AppendSource {
   }
 
   /** Has the keys from `key` on live in a group of their own, of that number. @returns why that has to wait; '': it is in the log */
-  split(key: Uint8Array, id: number): string {
+  split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'hand', limit: 0 }): string {
     const objection = this.#own.objectionToSplit();
     if (objection !== '' || this.#blocked !== null) return objection || 'the disk is slow';
     this.work(); // the blank entry comes first
-    const refusal = this.#own.split(key, id);
+    const refusal = this.#own.split(key, id, origin);
     if (refusal === '') this.wake();
     return refusal;
   }

@@ -62,6 +62,7 @@ export class Groups<W> {
       first.group.id,
       (of) => this.#groups.get(of),
       (of) => this.atlas.find(of) !== undefined,
+      storage.machine,
     );
     const others = (): number[] => nodes().filter(isConnected);
     const { atlas, words } = this;

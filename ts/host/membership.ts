@@ -292,8 +292,8 @@ export class Membership {
       const uid = member.uid ?? conf.members.get(id)?.uid ?? null;
       return [id, { ...member, uid }];
     });
-    const { voters, level } = conf;
-    return { ...this.#conf, members: new Map(members), voters, level };
+    const { voters, level, splitLimits } = conf;
+    return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
   }
 
   #set(id: ReplicaId, member: Member): void {

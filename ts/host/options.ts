@@ -50,6 +50,8 @@ export interface ReplicaLimits {
   readonly applyIdleMs: number;
   /** The shards of a node that has been away for so long go to others. */
   readonly replaceAfterMs: number;
+  /** A shard splits when its load has been over the limit for so long. */
+  readonly splitAfterMs: number;
 }
 
 export const REPLICA_LIMITS: ReplicaLimits = {
@@ -75,6 +77,7 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   applyLagBytesMax: 4 * MiB,
   applyIdleMs: 50,
   replaceAfterMs: 600_000,
+  splitAfterMs: 60_000,
 };
 
 export interface HostTimes {

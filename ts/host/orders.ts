@@ -1,5 +1,6 @@
 import type { GroupWord } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
+import type { StateMachine } from '../storage/index.js';
 import type { Changes, Placing } from './changes.js';
 import type { Hosted } from './hosted.js';
 import { replicaAt } from './shard-members.js';
@@ -19,12 +20,19 @@ export class Orders<W> {
   /** The latest one for each purpose: earlier ones are forgotten. */
   readonly #wishes = new Map<string, object>();
   readonly #isTaken: (group: number) => boolean;
+  readonly #machine: StateMachine;
 
   /**
    * @param first - the group that all nodes belong to: nobody places it
    * @param isTaken - is there such a group already?
    */
-  constructor(first: number, find: (group: number) => Hosted<W> | undefined, isTaken: (group: number) => boolean) {
+  constructor(
+    first: number,
+    find: (group: number) => Hosted<W> | undefined,
+    isTaken: (group: number) => boolean,
+    machine: StateMachine,
+  ) {
+    this.#machine = machine;
     this.#isTaken = isTaken;
     this.#first = first;
     this.#find = find;
@@ -36,8 +44,8 @@ export class Orders<W> {
     if (hosted?.group.node.role !== 'leader') return false;
     const { group } = hosted;
     let isInDate = true;
-    if (word.what === 'split') isInDate = !this.#isTaken(word.id);
-    if (word.what === 'split' && isInDate) group.split(Buffer.from(word.key, 'latin1'), word.id);
+    if (word.what === 'split') isInDate = !this.#isTaken(word.id) && this.#endsAt(word);
+    if (word.what === 'split' && isInDate) group.split(Buffer.from(word.key, 'latin1'), word.id, word.origin);
     else if (word.what === 'lead') group.node.handOverTo(replicaAt(group.conf, word.node));
     else if (word.what === 'place') isInDate = this.#place(hosted, word);
     else if (word.what === 'lost') this.#drop(hosted, word.replica);
@@ -50,6 +58,11 @@ export class Orders<W> {
     if (group.id === this.#first || group.confIndex !== conf) return false;
     wish(changes, { what: 'place', nodes }, this.#wishes, `${group.id}`);
     return true;
+  }
+
+  /** A middle that was found before another split is none any more. */
+  #endsAt({ group, end }: GroupWord & { what: 'split' }): boolean {
+    return end === undefined || end === Buffer.from(this.#machine.place(group)?.end ?? []).toString('latin1');
   }
 
   #drop({ group, changes }: Hosted<W>, replica: ReplicaId): void {

@@ -1,5 +1,6 @@
 import { encodeGroupConf } from '../proto/group-conf.js';
 import { encodeSplit } from '../proto/split-record.js';
+import type { ShardOrigin } from '../proto/splitting.js';
 import type { Entry } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
@@ -65,9 +66,9 @@ export class OwnRecords {
   }
 
   /** @returns why it has to wait; '': it is in the log */
-  split(key: Uint8Array, id: number): string {
+  split(key: Uint8Array, id: number, origin: ShardOrigin): string {
     const { node, proposals, splits } = this.#group;
-    const conf = encodeGroupConf(confOfNewborn(this.#membership.conf, this.#group.id));
+    const conf = encodeGroupConf(confOfNewborn(this.#membership.conf, this.#group.id, origin));
     const record = proposals.lone(encodeSplit({ group: id, key, conf }));
     const proposed = node.propose(bytesOf(record));
     if ('refused' in proposed) return 'too much waits for a majority of the replicas';

@@ -1,6 +1,7 @@
 import type { GroupConf } from '../proto/group-conf.js';
 import { ROLE } from '../proto/group-conf.js';
 import { replicaOn } from '../proto/replica-ids.js';
+import type { ShardOrigin } from '../proto/splitting.js';
 
 /** A group that a split has made, as the one that it was a part of sees it. */
 export interface Newborn {
@@ -56,9 +57,16 @@ export class Splits {
 }
 
 /** The members of a group that begins as a part of `parent`: the same replicas, as of the split. */
-export function confOfNewborn(conf: GroupConf, parent: number): GroupConf {
+export function confOfNewborn(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
   const members = [...conf.members].map(([id, { role }]) => [id, { uid: null, role, address: '' }] as const);
-  return { ...conf, members: new Map(members), nextId: Math.max(conf.nextId, replicaOn(0, 1)), parent };
+  return {
+    ...conf,
+    members: new Map(members),
+    nextId: Math.max(conf.nextId, replicaOn(0, 1)),
+    parent,
+    origin,
+    splitLimits: undefined,
+  };
 }
 
 /** Is the group passing from one configuration to the next? */

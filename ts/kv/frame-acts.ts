@@ -1,4 +1,5 @@
 // Which client frames are administrative acts, and what became of them.
+import { jsonBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../proto/backup-frames.js';
 import { decodeError } from '../proto/control-frames.js';
@@ -47,10 +48,15 @@ export class FrameActs {
 
   #actOf(caller: Caller, frame: Uint8Array): Act | undefined {
     switch (frame[0]) {
-      case FRAME.members:
-        return changeOf('nodes', decodeMembersRequest(frameBody(frame)), 'list');
-      case FRAME.placement:
-        return changeOf('shards', decodePlacementRequest(frameBody(frame)), 'shards');
+      case FRAME.members: {
+        const request = decodeMembersRequest(frameBody(frame));
+        return changeOf(request.what === 'limits' ? 'shards' : 'nodes', request, 'list');
+      }
+      case FRAME.placement: {
+        const request = decodePlacementRequest(frameBody(frame));
+        const readable = 'key' in request && { key: jsonBytes(Buffer.from(request.key, 'base64')) };
+        return changeOf('shards', { ...request, ...readable }, 'shards');
+      }
       case FRAME.users:
         return actOfUsers(decodeUsersRequest(frameBody(frame)));
       case FRAME.backup:

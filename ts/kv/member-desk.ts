@@ -132,8 +132,8 @@ export class MemberDesk {
   #reply(pending: Pending, conf: GroupConf): void {
     const { cluster, index } = this.#context.host.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#node(conf, id));
-    const { nextId, voters, level } = conf;
-    const reply: MembersReply = { cluster, founders: this.#founders, index, nextId, voters, level, nodes };
+    const { nextId, voters, level, splitLimits } = conf;
+    const reply: MembersReply = { cluster, founders: this.#founders, index, nextId, voters, level, splitLimits, nodes };
     pending.reply(encodeMembersReply(reply, pending.group, pending.request));
   }
 

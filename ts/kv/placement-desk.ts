@@ -35,6 +35,7 @@ export class PlacementDesk {
       atlas: host.atlas,
       rows: new SystemRows(ask),
       first: host.group.id,
+      conf: () => host.membership.conf,
       shardsOfNodeMax: Math.min(SHARDS_OF_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       isSharded: () => machine.place(host.group.id)?.system === true,
       leads: () => host.group.isCurrent,
@@ -54,6 +55,8 @@ export class PlacementDesk {
     const isWanted = (): boolean => !pending.abandoned();
     this.#controller.ask(request, isWanted, (outcome) => {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, number));
+      else if (request.what === 'outgrown')
+        pending.fail(outcome); // metrics count what clients are refused
       else this.#context.reject(pending, outcome);
     });
   }

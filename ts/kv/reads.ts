@@ -9,6 +9,7 @@ import type { Gauge, Pending } from './pending.js';
 import { Round } from './read-round.js';
 import { type ReadServing, stateRefusal } from './read-serving.js';
 import { RevisionWaits } from './revision-waits.js';
+import type { Meter } from './splitting/meter.js';
 
 /** Questions to the core at once: each holds a slab. When a majority is slow, or away, reads gather behind them. */
 const ROUNDS_MAX = 64;
@@ -42,9 +43,11 @@ export class Reads {
   #confirmed: Round[] = []; // wait for apply, in the order of their index
   readonly #waits: RevisionWaits;
   readonly #expiry: Expiry;
+  readonly #meter: Meter;
   #nextContext = 1;
 
-  constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared, expiry: Expiry) {
+  constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared, expiry: Expiry, meter: Meter) {
+    this.#meter = meter;
     this.#expiry = expiry;
     this.#context = context;
     this.#group = group;
@@ -61,6 +64,7 @@ export class Reads {
   /** A ReadBatch, valid only during the call. Linearizable ones see all there is, whatever their `minRevision`. */
   takeRead(body: Uint8Array, { linearizable, minRevision, keys }: ReadHead, pending: Pending): void {
     if (!this.#admit(pending, body.length)) return;
+    if (linearizable) this.#meter.onRead(body, keys);
     this.#context.counters.reads++;
     this.#context.counters.readKeys += keys;
     if (linearizable) this.#put(this.#ofTurn(), body, pending);
@@ -82,6 +86,7 @@ export class Reads {
     onViewLost: (() => boolean) | null,
   ): void {
     if (!this.#admit(pending, body.length)) return;
+    if (linearizable) this.#meter.onScan(body);
     this.#context.counters.scans++;
     const scan = { pending, body: copyOf(body, 0, body.length), onViewLost };
     if (linearizable) this.#ofTurn().scans.push(scan);

@@ -14,7 +14,7 @@
 //   forwards.ts  passed on to the leader                      greeting.ts  who is welcome
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 //   user-desk.ts  users and their tokens                      access.ts    who may do what
-//   cuts/        several shards at one moment
+//   cuts/        several shards at one moment                 splitting/   shards that are too large or too busy
 import type { Bytes, OwnBytes } from '../base/bytes.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
@@ -31,9 +31,9 @@ import { Backups } from './backups.js';
 import { Compactions } from './compactions.js';
 import type { KvContext } from './context.js';
 import { CutDesk } from './cuts/cut-desk.js';
-import type { AskPeer } from './cuts/cutter.js';
 import { Elsewhere } from './elsewhere.js';
 import { Forwards } from './forwards.js';
+import { kindOf } from './founders.js';
 import { type GreetingOptions, Greetings } from './greeting.js';
 import { serveGuest } from './guests.js';
 import type { LeaderHint, LeaderHints, LeaderListener } from './leader-hints.js';
@@ -49,6 +49,7 @@ import { stateRefusal } from './read-serving.js';
 import type { Requester } from './requester.js';
 import { Router } from './router.js';
 import { SnapshotDesk } from './snapshot-desk.js';
+import { Splitter } from './splitting/splitter.js';
 import type { ClusterStatus, ReplicaStatus } from './status.js';
 import { StatusBoard } from './status-board.js';
 import { UserDesk, type UserOptions } from './user-desk.js';
@@ -97,6 +98,7 @@ export class KvService implements HostService<Pending> {
   readonly #greetings: Greetings;
   readonly #router: Router;
   readonly #placement: PlacementDesk;
+  readonly #splitter: Splitter;
   readonly #users: UserDesk;
   readonly #leaders: Leaders;
   readonly #atTick = new Set<() => void>();
@@ -120,8 +122,11 @@ export class KvService implements HostService<Pending> {
     this.#forwards = new Forwards(this.#context);
     this.#peers = new PeerRequesters(this.#context, () => this.resume());
     this.#deadlines = new Deadlines(options.clock.now());
-    this.#board = new StatusBoard(options, (frame, from, to) => this.#router.askPeer(frame, from, to));
-    const askPeer: AskPeer = (frame, from, to, deadlineMs) => this.#router.askPeer(frame, from, to, deadlineMs);
+    const askPeer: Router['askPeer'] = (frame, from, to, deadlineMs) =>
+      this.#router.askPeer(frame, from, to, deadlineMs);
+    // Each replica of an engine needs the whole journal.
+    this.#splitter = new Splitter(this.#context, kindOf(options.founders) === 'engine' ? new Map() : this.#shards.all);
+    this.#board = new StatusBoard(options, this.#splitter, askPeer);
     this.#cuts = new CutDesk(this.#context, { ...options, shards: this.#shards, forwards: this.#forwards, askPeer });
     this.#bytes = new BackupBytes(this.#context, this.snapshots, this.#cuts.cutter);
     this.#backups = new Backups(this.#context, this.#bytes);
@@ -132,9 +137,7 @@ export class KvService implements HostService<Pending> {
     };
     this.#greetings = new Greetings(options, this.#context, welcomed, () => this.whyNoLeader);
     this.#placement = new PlacementDesk(this.#context, options.segmentBytes);
-    this.#users = new UserDesk(this.#context, options.users, (frame, from, to) =>
-      this.#router.askPeer(frame, from, to),
-    );
+    this.#users = new UserDesk(this.#context, options.users, askPeer);
     this.access = this.#users.access;
     this.#router = new Router({
       host: options.host,
@@ -325,6 +328,7 @@ export class KvService implements HostService<Pending> {
     this.#router.sweepViews();
     this.#router.lookElsewhere();
     this.#placement.tick(now);
+    this.#splitter.tick(now);
     this.#users.tick(now);
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
     if (this.#host.standing === 'removed') this.#leaders.lookUp(this.#shards.first);

@@ -20,12 +20,12 @@ export function shardList(atlas: Atlas): { readonly shards: readonly ShardStatus
     bytes += shownBytes(start);
     if (bytes > LIST_BYTES_MAX) break;
     if (facts === undefined) continue;
-    const { nodes, learners, leader, bytes: size } = facts;
+    const { nodes, learners, leader, bytes: size, origin = null } = facts;
     const end = shards[i + 1]?.start;
     listed.push({
       ...{ id: group, start: jsonBytes(start), end: end === undefined ? null : jsonBytes(end) },
       nodes: [...nodes].sort((a, b) => a - b),
-      ...{ learners, leader: leader === 0 ? null : leader, bytes: size },
+      ...{ learners, leader: leader === 0 ? null : leader, bytes: size, origin },
     });
   }
   return { shards: listed, shardCount: shards.length };

@@ -9,6 +9,7 @@ import { Loans } from './loans/loans.js';
 import type { Gauge, Pending } from './pending.js';
 import { Reads, type ReadsShared } from './reads.js';
 import type { Results } from './results.js';
+import { Meter } from './splitting/meter.js';
 import { WaitingForLeader } from './waiting.js';
 import { Writes } from './writes.js';
 
@@ -36,6 +37,7 @@ export class Shard implements GroupListener<Pending> {
   /** Those that need a leader of this group while there is none. */
   readonly waiting: WaitingForLeader;
   readonly hints: LeaderHints;
+  readonly meter: Meter;
   readonly #context: KvContext;
   readonly #shared: ShardsShared;
   readonly expiry: Expiry;
@@ -44,10 +46,11 @@ export class Shard implements GroupListener<Pending> {
 
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
     this.group = group;
-    this.writes = new Writes(context, group, shared.proposals);
+    this.meter = new Meter(context.random);
+    this.writes = new Writes(context, group, shared.proposals, this.meter);
     this.loans = new Loans({ context, group, writes: this.writes, gauge: shared.keyless });
     this.expiry = new Expiry(context, group);
-    this.reads = new Reads(context, group, shared.reads, this.expiry);
+    this.reads = new Reads(context, group, shared.reads, this.expiry, this.meter);
     this.waiting = new WaitingForLeader(context, shared.waiting, () => shared.expectLeader(this));
     this.hints = new LeaderHints(context.host.membership.id, group.id);
     this.#context = context;

@@ -2,6 +2,7 @@ import { highestOf } from '../base/feature-level.js';
 import { decodeStatusReply } from '../proto/control-frames.js';
 import { FRAME, frameBody, frameOf } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
+import { splitLimitsOf } from '../proto/splitting.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { PEEK } from '../storage/index.js';
 import { worstOf } from '../tls/status.js';
@@ -9,6 +10,7 @@ import type { Trouble } from '../transport/trouble.js';
 import type { Requester } from './requester.js';
 import type { KvServiceOptions } from './service.js';
 import { shardList, shardsHere } from './shard-list.js';
+import type { Splitter } from './splitting/splitter.js';
 import { type ClusterStatus, type PeerStatus, type ReplicaRole, type ReplicaStatus, unreachable } from './status.js';
 
 const PEEK_BYTES = 4 * 1024;
@@ -23,12 +25,14 @@ export class StatusBoard {
   more: () => object = () => ({});
   readonly #o: KvServiceOptions;
   readonly #ask: Ask;
+  readonly #splitter: Splitter;
   #peeked = new Uint8Array(PEEK_BYTES);
   #failed = false;
   #down = false;
   #asking: { readonly by: number; readonly answer: Promise<ClusterStatus> } | null = null;
 
-  constructor(options: KvServiceOptions, ask: Ask) {
+  constructor(options: KvServiceOptions, splitter: Splitter, ask: Ask) {
+    this.#splitter = splitter;
     this.#o = options;
     this.#ask = ask;
   }
@@ -91,7 +95,8 @@ export class StatusBoard {
   /** As it stands in the status of the cluster. */
   measured(): ReplicaStatus {
     const vitals = this.#down ? undefined : this.#o.vitals?.read();
-    return { ...this.own(), ...(vitals && { vitals }) };
+    const unsplit = this.#down ? [] : this.#splitter.unsplit;
+    return { ...this.own(), ...(unsplit.length > 0 && { unsplit }), ...(vitals && { vitals }) };
   }
 
   /** Whoever asks while the replicas are being asked gets the same answer, unless that may come too late. */
@@ -125,6 +130,7 @@ export class StatusBoard {
       replicas,
       learners,
       ...shards,
+      splitLimits: splitLimitsOf(conf.splitLimits),
     };
   }
 

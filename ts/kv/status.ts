@@ -1,3 +1,4 @@
+import type { SplitLimits, Unsplit } from '../proto/splitting.js';
 import type { PeerStatus, ReplicaRole, ShardStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -33,6 +34,7 @@ export interface ReplicaStatus {
   readonly shardsLed: number;
   /** Of the first ones, those that have no leader here, or lag behind it. */
   readonly shardsBehind: number;
+  readonly unsplit?: readonly Unsplit[];
   readonly uid: string;
   readonly version: string;
   /** The highest feature level that it understands. */
@@ -61,6 +63,7 @@ export interface ClusterStatus {
   /** Once the store was split. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;
+  readonly splitLimits?: SplitLimits;
 }
 
 export function unreachable(id: ReplicaId, address: string, peerAddress: string): ReplicaStatus {

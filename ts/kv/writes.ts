@@ -6,6 +6,7 @@ import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
 import type { Gauge, Pending } from './pending.js';
+import type { Meter } from './splitting/meter.js';
 
 const BATCH_PREFIX_BYTES = 8; // length u32, zero u32
 
@@ -25,13 +26,15 @@ interface Proposed {
  */
 export class Writes {
   readonly #gauge: Gauge;
+  readonly #meter: Meter;
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
   #proposed: (Proposed | undefined)[] = [];
   #head = 0; // in front of it they are answered and let go; cut off now and then
 
   /** @param gauge - of the writes of all groups */
-  constructor(context: KvContext, group: Group<Pending>, gauge: Gauge) {
+  constructor(context: KvContext, group: Group<Pending>, gauge: Gauge, meter: Meter) {
+    this.#meter = meter;
     this.#context = context;
     this.#group = group;
     this.#gauge = gauge;
@@ -44,6 +47,7 @@ export class Writes {
     pending.fate = 'in-doubt';
     this.#group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
     this.#context.counters.proposedBatches++;
+    this.#meter.onWrite(frame, pending.isOfLoan ? 0 : commands);
     this.#group.onCommands();
     return true;
   }

@@ -5,6 +5,7 @@ import type { ConfState } from '../raft/configuration.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
+import { areChosenLimits, chosenOf, type ShardOrigin, SPLIT_CAUSES, type SplitLimits } from './splitting.js';
 import { malformed, TableReader } from './table.js';
 
 /** What a member is, as a sum: a voter that stays while the group passes from one configuration to the next is both. */
@@ -31,6 +32,10 @@ export interface GroupConf {
   readonly level: FeatureLevel;
   /** The group that this one was split off, in the membership that it began with; 0: members have changed since, or it was none. */
   readonly parent: number;
+  /** Of the first group, if somebody has chosen any. They stand here because the cluster has no rows before its first split. */
+  readonly splitLimits?: Partial<SplitLimits> | undefined;
+  /** Of the other groups. */
+  readonly origin?: ShardOrigin | undefined;
 }
 
 /** With addresses, they fit into what a snapshot may say of members (`CONF_BYTES_MAX`). */
@@ -39,6 +44,7 @@ const ADDRESS_BYTES_MAX = 256;
 /** So many may vote. */
 export const VOTERS_MAX = 31;
 const VOTERS_DEFAULT = 3;
+const NO_LIMIT = Number.MAX_SAFE_INTEGER;
 const NO_UID = '0'.repeat(16);
 const VERSION_LENGTH_MAX = 64;
 
@@ -66,7 +72,8 @@ export function inRolesOf(group: GroupConf, { voters, outgoing, learners }: Conf
 }
 
 /** The payload of a conf record. The same members give the same bytes. */
-export function encodeGroupConf({ members, nextId, voters, level, parent }: GroupConf): Uint8Array {
+export function encodeGroupConf(conf: GroupConf): Uint8Array {
+  const { members, nextId, voters, level, parent, splitLimits = {}, origin } = conf;
   const b = new Builder(256);
   const offsets = [...members]
     .sort(([a], [b]) => a - b)
@@ -76,7 +83,12 @@ export function encodeGroupConf({ members, nextId, voters, level, parent }: Grou
     });
   const since = b.createString(level.since);
   const vector = ConfTable.createMembersVector(b, offsets);
-  b.finish(ConfTable.createConfState(b, vector, BigInt(nextId), voters, level.number, since, parent));
+  const { size = 0, load = 0 } = splitLimits;
+  const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
+  const why = [origin?.from ?? 0, SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'), BigInt(origin?.limit ?? 0)] as const;
+  b.finish(
+    ConfTable.createConfState(b, vector, BigInt(nextId), voters, level.number, since, parent, ...limits, ...why),
+  );
   return b.asUint8Array().slice();
 }
 
@@ -111,7 +123,17 @@ function read(bytes: Uint8Array): GroupConf {
   if (!votes(ROLE.voter)) throw malformed('a group in which nobody votes');
   const level = { number: table.u32(3, 1), since: table.string(4, VERSION_LENGTH_MAX) };
   if (level.number < 1) throw malformed(`feature level ${level.number}`);
-  return { members, nextId, voters, level, parent: table.u32(5) };
+  return { members, nextId, voters, level, parent: table.u32(5), ...splitsIn(table) };
+}
+
+function splitsIn(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {
+  const [size, load] = [table.u64(6), table.u64(7)].map((limit) => (limit === NO_LIMIT ? null : limit || undefined));
+  const [splitLimits, from, by] = [chosenOf({ size, load }), table.u32(8), SPLIT_CAUSES[table.u8(9)]];
+  if (by === undefined || !areChosenLimits(splitLimits)) throw malformed('an unknown reason to split');
+  return {
+    ...(Object.keys(splitLimits).length > 0 && { splitLimits }),
+    ...(from !== 0 && { origin: { from, by, limit: table.u64(10) } }),
+  };
 }
 
 /** Was this replica a member, and is none any more? */

@@ -1,7 +1,9 @@
 // What the hosts of two nodes tell each other of groups, besides Raft's messages and snapshots: JSON in a frame, since it is rare.
+
 import { UINT32_MAX } from '../base/limits.js';
-import { type Check, isCount, isFlag, isListOf, isText } from './json-forms.js';
+import { type Check, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
+import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table.js';
 
 /** What is known of a shard. */
@@ -25,6 +27,8 @@ export interface ShardFacts {
   /** On disk, about, when the log was applied up to `index`. */
   readonly bytes: number;
   readonly index: number;
+  /** The first group has none. */
+  readonly origin?: ShardOrigin | undefined;
 }
 
 export type GroupWord =
@@ -56,8 +60,15 @@ export type GroupWord =
    * one answers with those of its parts, and is told all that is known of the parts that differ.
    */
   | { readonly what: 'known'; readonly group: number; readonly sums: readonly number[] }
-  /** To who leads it: the keys from `key` on are to live in group `id`. */
-  | { readonly what: 'split'; readonly group: number; readonly id: number; readonly key: string }
+  /** To who leads it: the keys from `key` on are to live in group `id`; with `end`, only if its keys still end there. */
+  | {
+      readonly what: 'split';
+      readonly group: number;
+      readonly id: number;
+      readonly key: string;
+      readonly end?: string | undefined;
+      readonly origin?: ShardOrigin;
+    }
   /** To who leads it: it is to live on these nodes, and nowhere else, if `conf` still names its members. */
   | { readonly what: 'place'; readonly group: number; readonly nodes: readonly number[]; readonly conf: number }
   /** To who leads it: that node is to lead it. */
@@ -126,9 +137,10 @@ const FORMS: Readonly<Record<GroupWord['what'], Readonly<Record<string, Check>>>
   shard: {
     ...{ term: isCount, index: isCount, start: isKey, end: isKey, system: isFlag },
     ...{ nodes: areNodes, learners: areNodes, leader: isCount, over: isFlag, bytes: isCount, conf: isCount },
+    origin: isAbsentOr(isOrigin),
   },
   known: { sums: areSums },
-  split: { id: isSmall, key: isKey },
+  split: { id: isSmall, key: isKey, end: isAbsentOr(isKey), origin: isAbsentOr(isOrigin) },
   place: { nodes: areNodes, conf: isCount },
   lead: { node: isSmall },
 };

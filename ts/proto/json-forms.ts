@@ -9,6 +9,10 @@ export function isText(most = Number.POSITIVE_INFINITY): Check {
   return (value) => typeof value === 'string' && value.length <= most;
 }
 
+export function isAbsentOr(check: Check): Check {
+  return (value) => value === undefined || check(value);
+}
+
 export function isListOf(check: Check, most = Number.POSITIVE_INFINITY): Check {
   return (value) => Array.isArray(value) && value.length <= most && value.every(check);
 }

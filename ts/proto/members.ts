@@ -4,8 +4,9 @@ import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { FRAME } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
-import { hasFields, isCount, isFlag, isListOf, isText } from './json-forms.js';
+import { hasFields, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
+import { areChosenLimits, chosenOf, type SplitLimits } from './splitting.js';
 import { malformed } from './table.js';
 
 /** What a cluster replicates: keys and values, or a state machine of its user. */
@@ -29,7 +30,9 @@ export type Change =
   /** `by` takes the place of `id`. */
   | { readonly what: 'replace'; readonly id: number; readonly by: number }
   /** So many are to vote. */
-  | { readonly what: 'voters'; readonly count: number };
+  | { readonly what: 'voters'; readonly count: number }
+  /** Shards are to split by themselves over these. One that is not named stays. */
+  | ({ readonly what: 'limits' } & Partial<SplitLimits>);
 
 export type MembersRequest =
   | Change
@@ -61,6 +64,8 @@ export interface MembersReply {
   /** So many are to vote, if there are as many. */
   readonly voters: number;
   readonly level: FeatureLevel;
+  /** Those that somebody has chosen. */
+  readonly splitLimits?: Partial<SplitLimits> | undefined;
   readonly nodes: readonly NodeInfo[];
 }
 
@@ -86,6 +91,7 @@ const isReply = hasFields({
   nextId: isCount,
   voters: isCount,
   level: hasFields({ number: isCount, since: isText() }),
+  splitLimits: isAbsentOr(areChosenLimits),
   nodes: isListOf(isNode),
 });
 
@@ -135,6 +141,9 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
       return { what: 'replace', id: whole('id', UINT32_MAX), by: whole('by', UINT32_MAX) };
     case 'voters':
       return { what: 'voters', count: whole('count', VOTERS_MAX) };
+    case 'limits':
+      if (areChosenLimits(asked)) return { what: 'limits', ...chosenOf(asked) };
+      throw malformed('limits that are neither whole numbers nor null');
     default:
       throw malformed('nothing that could be asked of members');
   }

@@ -1,9 +1,19 @@
 // What is asked about shards, and where they live: JSON in a frame, since it is rare. docs/protocol.md describes each field.
+
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME } from './frame.js';
-import { hasFields, isCount, isFlag, isListOf, isText } from './json-forms.js';
+import { hasFields, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
+import { type Excess, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table.js';
+
+/** Of the leader of the shard from `start` to `end`: it is over a limit, and is to be split at `key`. With an empty key: would it be? */
+export interface Outgrown extends Excess {
+  readonly what: 'outgrown';
+  readonly start: string;
+  readonly end: string;
+  readonly key: string;
+}
 
 /** Each may be asked again: what is so already is done. Keys are in base64. */
 export type PlacementRequest =
@@ -11,6 +21,7 @@ export type PlacementRequest =
   | { readonly what: 'shards'; readonly at?: number | undefined }
   /** The keys from this one on are to be a shard of their own. */
   | { readonly what: 'split'; readonly key: string }
+  | Outgrown
   /** It is to live on these nodes, and to stay there until it is released. */
   | { readonly what: 'move'; readonly shard: number; readonly nodes: readonly number[] }
   /** This node is to lead it whenever it can, until it is released. */
@@ -38,6 +49,7 @@ export interface ShardInfo {
   readonly wanted: readonly number[];
   /** Somebody has said that this node is to lead it. */
   readonly wantedLeader?: number | undefined;
+  readonly origin?: ShardOrigin | undefined;
 }
 
 /** Which shards there were, and where. Each change makes one with the next number. */
@@ -64,6 +76,7 @@ const isShard = hasFields({
   bytes: isCount,
   pinned: isFlag,
   wanted: areNodes,
+  origin: isAbsentOr(isOrigin),
 });
 const isConfiguration = hasFields({ number: isCount, shards: isListOf(isShard) });
 
@@ -79,15 +92,20 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const { what, at, key, shard, node, nodes, count } = decodeJson(body, JSON_BYTES_MAX) as Readonly<
-    Record<string, unknown>
-  >;
+  const { what, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
+    body,
+    JSON_BYTES_MAX,
+  ) as Readonly<Record<string, unknown>>;
   switch (what) {
     case 'shards':
       return at === undefined ? { what } : { what, at: whole(at, Number.MAX_SAFE_INTEGER) };
     case 'split':
       if (isKey(key)) return { what, key };
       throw malformed('a key in another form');
+    case 'outgrown':
+      if (!isKey(start) || !isKey(end) || !isKey(key)) throw malformed('a key in another form');
+      if (by !== 'size' && by !== 'load') throw malformed('an unknown reason to split');
+      return { what, by, limit: whole(limit, SPLIT_LIMIT_MAX), start, end, key };
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed('no list of nodes');
       return { what, shard: whole(shard, UINT32_MAX), nodes: nodes.map((node) => whole(node, UINT32_MAX)) };

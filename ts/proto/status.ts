@@ -1,6 +1,8 @@
 // What a cluster says of itself: the JSON of a StatusReply. docs/protocol.md describes each field.
+
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
+import type { ShardOrigin, SplitLimits, Unsplit } from './splitting.js';
 import { malformed } from './table.js';
 import type { Vitals } from './vitals.js';
 
@@ -62,6 +64,8 @@ export interface ReplicaStatus {
   readonly shardsLed?: number;
   /** Shards that it has no leader of, or has not caught up with: while there are any, the next node should not be stopped. */
   readonly shardsBehind?: number;
+  /** Shards that it leads, and that are not split although they are over a limit. Of many, the first ones. */
+  readonly unsplit?: readonly Unsplit[];
   /** Of eraft, and the highest feature level that it understands. */
   readonly version?: string;
   readonly featureLevelMax?: number;
@@ -95,6 +99,8 @@ export interface ShardStatus {
   readonly leader: number | null;
   /** On the disk of each node, about. */
   readonly bytes: number;
+  /** Why there is this shard; null: the store was never split. */
+  readonly origin?: ShardOrigin | null;
   /** Somebody has said where it is to live. Not told in a status. */
   readonly pinned?: boolean;
   readonly wanted?: readonly number[];
@@ -116,6 +122,7 @@ export interface ClusterStatus {
   /** In the order of their keys, once the store was split. Of very many, the first ones: `shardCount` is the number of all. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;
+  readonly splitLimits?: SplitLimits;
 }
 
 /** Reads the JSON of a StatusReply. @throws ERAFT_BAD_REQUEST when it is not a ClusterStatus */

@@ -5,7 +5,7 @@ import type { Exchange, Handler } from './http-exchange.js';
 import { rightsOf } from './http-users.js';
 
 /** Others are refused, and may be a secret in the wrong place. */
-const PARAMETERS = ['id', 'by', 'count', 'key', 'node', 'nodes', 'force', 'name', 'ttlMs', 'retireMs'];
+const PARAMETERS = ['id', 'by', 'count', 'key', 'node', 'nodes', 'force', 'size', 'load', 'name', 'ttlMs', 'retireMs'];
 /** Of a node, a shard or a token. People mistake the token itself for it. */
 const ID = /^[0-9a-f]{1,12}$/;
 const SHOWN_MAX = 256;

@@ -1,9 +1,11 @@
 // /v1/cluster/shards: which shards there are, where they live, and how that is changed.
+
 import { UINT32_MAX } from '../base/limits.js';
 import type { Cluster, Configuration } from '../client/cluster.js';
 import type { CallOptions } from '../client/key-value.js';
 import { configurationJson, doubtOfMove } from '../client/placement.js';
 import { VOTERS_MAX } from '../proto/group-conf.js';
+import { chosenOf, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../proto/splitting.js';
 import { type Exchange, timeoutOf } from './http-exchange.js';
 import { type Answer, json } from './http-problem.js';
 import { badRequest, integerIn, Query } from './http-text.js';
@@ -15,7 +17,18 @@ export async function listShards({ request, served, signal }: Exchange): Promise
 }
 
 export async function changeShards({ request, served, signal }: Exchange): Promise<Answer> {
-  const query = new Query(request.query, ['op', 'id', 'key', 'node', 'nodes', 'force', 'count', 'timeout']);
+  const query = new Query(request.query, [
+    'op',
+    'id',
+    'key',
+    'node',
+    'nodes',
+    'force',
+    'count',
+    'size',
+    'load',
+    'timeout',
+  ]);
   const options: CallOptions = { timeoutMs: timeoutOf(query), signal };
   const { cluster } = served;
   switch (query.text('op')) {
@@ -33,8 +46,10 @@ export async function changeShards({ request, served, signal }: Exchange): Promi
       return answer(await cluster.release(query.neededInteger('id', UINT32_MAX), options));
     case 'replicas':
       return answer(await cluster.setReplicas(query.neededOdd('count', VOTERS_MAX), options));
+    case 'limits':
+      return json(200, await cluster.setSplitLimits(limitsOf(query), options));
     default:
-      throw badRequest('op must be split, move, lead, release or replicas');
+      throw badRequest('op must be split, move, lead, release, replicas or limits');
   }
 }
 
@@ -48,6 +63,12 @@ async function move(cluster: Cluster, query: Query, options: CallOptions): Promi
 
 function answer(configuration: Configuration): Answer {
   return json(200, configurationJson(configuration));
+}
+
+function limitsOf(query: Query): Partial<SplitLimits> {
+  const limit = (by: keyof SplitLimits) =>
+    query.text(by) === 'off' ? null : query.integer(by, SPLIT_LIMITS_MIN[by], SPLIT_LIMIT_MAX);
+  return chosenOf({ size: limit('size'), load: limit('load') });
 }
 
 function nodesOf(query: Query): number[] {

@@ -60,6 +60,11 @@ export interface StateMachine {
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void;
   /** One page of the group's history: the ChangePage to this ChangeRequest comes through `Storage.answers`, under `tag`. */
   changes(group: number, tag: number, request: Uint8Array): void;
+  /**
+   * Passes keys from `first` on, until they and their values have `bytes`, or for some milliseconds. Their bytes, u32, and the last key come
+   * through `Storage.answers`, under `tag`; nothing if the group has no such key.
+   */
+  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void;
   /** Looks for keys whose time is over: a CommandBatch that deletes some, or nothing, comes through `Storage.answers`, under `tag`. */
   expired(group: number, tag: number): void;
   /** The log time before which no key expires, as far as the group is evaluated; Infinity: none ever does. */
@@ -149,6 +154,14 @@ export class NativeStateMachine implements StateMachine {
   changes(group: number, tag: number, request: Uint8Array): void {
     try {
       this.#engine.changes(group, tag, request);
+    } catch (thrown) {
+      throw eraftError(thrown);
+    }
+  }
+
+  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void {
+    try {
+      this.#engine.weigh(group, tag, first, bytes);
     } catch (thrown) {
       throw eraftError(thrown);
     }

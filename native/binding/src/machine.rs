@@ -106,6 +106,20 @@ impl Engine {
         self.attachment.changes(group, tag, &request).map_err(to_js)
     }
 
+    /// Passes about `bytes` of keys and values from `first` on. Their size and the last key come through `answers`, under `tag`.
+    #[napi(catch_unwind)]
+    pub fn weigh(
+        &self,
+        group: u32,
+        tag: u32,
+        first: Uint8ArraySlice<'_>,
+        bytes: u32,
+    ) -> Result<(), ErrorCode> {
+        self.attachment
+            .weigh(group, tag, &first, bytes as usize)
+            .map_err(to_js)
+    }
+
     /// Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`.
     #[napi(catch_unwind)]
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {

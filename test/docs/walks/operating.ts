@@ -27,6 +27,8 @@ async function shards(one: Machine, take: Take): Promise<void> {
   await one.run(take('shard release'));
   await one.run(take('set replicas'));
   await one.run(take('--at'));
+  await one.run(take('set split-size'), /over 2.0 GiB or/);
+  await one.run(take('set split-load'), /over 2.0 GiB$/m);
   await one.until(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
 }
 

@@ -59,7 +59,7 @@ export class ShardedStore implements AsyncDisposable {
     await store.start(...store.sim.ids);
     store.#client = await store.connect();
     for (const key of splits) await store.wait(store.cluster.split(key));
-    await store.settled(Math.min(REPLICAS, options.nodes));
+    await store.settled(splits === '' ? options.nodes : Math.min(REPLICAS, options.nodes));
     return store;
   }
 

@@ -1,23 +1,29 @@
 // Somebody who splits shards and moves them all the time, whatever the weather, and asks any node for it.
+
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
+import { encodeMembersRequest } from '../../../ts/proto/members.js';
 import {
   type Configuration,
   decodeConfiguration,
   encodePlacementRequest,
   type PlacementRequest,
 } from '../../../ts/proto/placement.js';
+import type { SplitLimits } from '../../../ts/proto/splitting.js';
 import type { Chance } from '../../../ts/simulation/chance.js';
 import type { Stage } from '../faults/stage.js';
 import { askAt } from './ask.js';
 
 const SHARDS_MAX = 6;
+const AGAIN_MS = 200;
 
 export interface PlacerOptions {
   readonly stage: Stage;
   readonly chance: Chance;
   /** Mean time between two requests; ms. 0: there is one shard, which stays where it is. */
   readonly everyMs: number;
+  /** Over these, shards split by themselves too. */
+  readonly limits: SplitLimits;
   /** Where a shard may begin. */
   readonly keys: readonly string[];
   readonly note: (text: string) => void;
@@ -38,7 +44,20 @@ export class Placer {
   start(): void {
     this.#isStopped = false;
     this.#known = { number: 0, shards: [] };
-    if (this.#o.everyMs > 0) this.#next();
+    const { everyMs, limits } = this.#o;
+    if (everyMs === 0) return;
+    this.#next();
+    if ((limits.size ?? limits.load) !== null) this.#setLimits();
+  }
+
+  #setLimits(): void {
+    const { stage, chance, limits } = this.#o;
+    stage.later(AGAIN_MS, () => {
+      if (this.#isStopped) return;
+      askAt(stage, chance.pick(stage.replicas), encodeMembersRequest({ what: 'limits', ...limits }), (answer) => {
+        if (answer?.[0] !== FRAME.membersReply) this.#setLimits();
+      });
+    });
   }
 
   /** Nothing new from now on; what was begun goes on. */

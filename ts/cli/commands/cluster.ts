@@ -1,7 +1,10 @@
 // eraft cluster: some nodes on this machine under one supervisor, as `npm start` runs them; and settings of any cluster.
+
 import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { choice } from '../config/kinds.js';
+import { limitsText } from '../../doctor/splits.js';
+import { isLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
+import { bytes, choice, integer, type Kind } from '../config/kinds.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import type { Action } from '../program.js';
@@ -51,13 +54,44 @@ function portBase(name: string, given: string): number {
   return wholeNumber(name, given, 0, 65_536 - NODES_MAX);
 }
 
+/** Reads a value. What it returns has that set, and resolves with what to print. */
+type Setting = (value: string, io: Io) => (client: Client) => Promise<string>;
+
+function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting {
+  const limitOf = (value: string): number => {
+    try {
+      const limit = Number(kind.parse(value));
+      if (!isLimit(limit)) throw new Error('is too large');
+      return limit;
+    } catch (error) {
+      throw new UsageError(
+        `bad value ${JSON.stringify(value)} for split-${by}`,
+        `it ${(error as Error).message}`,
+        advice,
+      );
+    }
+  };
+  return (value) => {
+    const limits = { [by]: value === 'off' ? null : limitOf(value) };
+    return async ({ cluster }) => `${limitsText(await cluster.setSplitLimits(limits))}\n`;
+  };
+}
+
 /** Settings that all nodes share, by the names that `eraft cluster set` knows. */
 const SETTINGS = {
-  replicas: (value: string) => {
+  replicas: (value, io) => {
     const count = oddNumber('replicas', value);
-    return (client: Client) => client.cluster.setReplicas(count);
+    return async ({ cluster }) => {
+      const found = await cluster.setReplicas(count);
+      await write(io.stderr, 'eraft: shards move now, except those that were moved by hand: eraft status shows them\n');
+      return configurationText(found, true);
+    };
   },
-} as const;
+  'split-size': splitLimit('size', bytes(SPLIT_LIMITS_MIN.size), 'name a size, like 8GiB, or off'),
+  'split-load': splitLimit('load', integer(SPLIT_LIMITS_MIN.load), 'name operations a second, like 50000, or off'),
+} satisfies Record<string, Setting>;
+const ABOUT_SETTINGS =
+  'replicas: how many nodes have each shard; split-size, split-load: over how many bytes, or operations a second, a shard splits by itself, or off';
 
 export function addCluster(program: Command, io: Io, run: (action: Action) => void): void {
   const command = program
@@ -76,17 +110,12 @@ export function addCluster(program: Command, io: Io, run: (action: Action) => vo
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   withClientFlags(command.command('set'))
-    .addArgument(new Argument('<setting>', 'replicas: how many nodes have each shard').choices(Object.keys(SETTINGS)))
+    .addArgument(new Argument('<setting>', ABOUT_SETTINGS).choices(Object.keys(SETTINGS)))
     .argument('<value>')
     .description('change a setting of a running cluster')
     .action((setting: keyof typeof SETTINGS, value: string, flags: ClientFlags) =>
       run(async () => {
-        const found = await patiently(flags, io, SETTINGS[setting](value), TIMEOUT_MS);
-        await write(
-          io.stderr,
-          'eraft: shards move now, except those that were moved by hand: eraft status shows them\n',
-        );
-        await write(io.stdout, configurationText(found, true));
+        await write(io.stdout, await patiently(flags, io, SETTINGS[setting](value, io), TIMEOUT_MS));
         return EXIT.ok;
       }),
     );

@@ -1,6 +1,8 @@
 // eraft status: what the replicas say of themselves, as a table or as JSON.
+
 import type { Command } from 'commander';
 import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
+import { limitsText, unsplitLines } from '../../doctor/splits.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { GetOptions } from '../http-get.js';
@@ -45,7 +47,7 @@ function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[
 /** What an operator should do something about, a line each. */
 function remarks(status: ClusterStatus): string[] {
   const { replicas } = status;
-  const lines = [...levelRemark(status), ...voterRemarks(status)];
+  const lines = [...levelRemark(status), ...voterRemarks(status), ...unsplitLines(status)];
   for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
     if (tls?.problem !== undefined) lines.push(`replica ${id} goes on with its old TLS files: ${tls.problem}`);
     if (tls?.optional) lines.push(`replica ${id}: TLS is optional, and ${tls.plainConnections} callers are without it`);
@@ -101,6 +103,10 @@ function shardLines({ shards = [], shardCount = 0, replicas }: ClusterStatus): s
   return ['', `${counts}; eraft shard list shows all`, ...(special.length > 0 ? shardTable(special, true, away) : [])];
 }
 
+function limitLines({ shards, splitLimits }: ClusterStatus): string[] {
+  return shards && splitLimits ? [limitsText(splitLimits)] : [];
+}
+
 export function statusTable(status: ClusterStatus): string {
   const rows = [status.shards === undefined ? HEAD : [...HEAD, ...HEAD_OF_SHARDS]];
   for (const replica of [...status.replicas].sort((a, b) => a.id - b.id)) rows.push(row(replica, status));
@@ -108,7 +114,7 @@ export function statusTable(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'a cluster that has not formed yet' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...tableOf(rows), ...remarks(status), ...shardLines(status)].join('\n')}\n`;
+  return `${[`${cluster}, ${leader}${level}`, ...tableOf(rows), ...remarks(status), ...shardLines(status), ...limitLines(status)].join('\n')}\n`;
 }
 
 /** Over HTTP, since a cluster that has not formed takes no clients yet. Of several answers, the one that says most. */

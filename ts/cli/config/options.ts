@@ -269,6 +269,7 @@ export const OPTIONS: readonly Option[] = [
     milliseconds,
     'The shards of a node that has been away this long go to other nodes. Set it alike on all nodes.',
   ),
+  replica('splitAfterMs', milliseconds, 'A shard splits when its load has been over the limit for this long.'),
 
   general(
     'server',

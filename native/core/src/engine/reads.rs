@@ -24,6 +24,12 @@ pub(crate) enum Request {
     Changes { group: u32, request: Vec<u8> },
     /// Keys whose time is over.
     Expired { group: u32 },
+    /// The size of a stretch of keys.
+    Weigh {
+        group: u32,
+        first: Vec<u8>,
+        bytes: usize,
+    },
     /// Records [from, to] of the log, whole ones up to `bytes_max`, at least one.
     Fetch {
         group: u32,
@@ -46,6 +52,7 @@ impl Request {
             Request::Read { batch, .. } => batch.len(),
             Request::Scan { request, .. } | Request::Changes { request, .. } => request.len(),
             Request::Expired { .. } => 0,
+            Request::Weigh { first, .. } => first.len(),
             Request::Fetch { bytes_max, .. } => *bytes_max,
             Request::SnapshotPart { bytes, .. } => *bytes,
         }
@@ -142,6 +149,14 @@ fn answer(core: &Core, job: Job) {
         Request::Expired { group } => core
             .store
             .expired(group, &mut answer.bytes)
+            .map_err(|e| store_error(&e)),
+        Request::Weigh {
+            group,
+            first,
+            bytes,
+        } => core
+            .store
+            .weigh(group, &first, bytes, &mut answer.bytes)
             .map_err(|e| store_error(&e)),
         Request::Fetch {
             group,

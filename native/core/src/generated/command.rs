@@ -2722,6 +2722,11 @@ impl<'a> ConfState<'a> {
   pub const VT_LEVEL: ::flatbuffers::VOffsetT = 10;
   pub const VT_LEVEL_SINCE: ::flatbuffers::VOffsetT = 12;
   pub const VT_PARENT: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SPLIT_SIZE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_SPLIT_LOAD: ::flatbuffers::VOffsetT = 18;
+  pub const VT_ORIGIN_FROM: ::flatbuffers::VOffsetT = 20;
+  pub const VT_ORIGIN_BY: ::flatbuffers::VOffsetT = 22;
+  pub const VT_ORIGIN_LIMIT: ::flatbuffers::VOffsetT = 24;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2733,11 +2738,16 @@ impl<'a> ConfState<'a> {
     args: &'args ConfStateArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ConfState<'bldr>> {
     let mut builder = ConfStateBuilder::new(_fbb);
+    builder.add_origin_limit(args.origin_limit);
+    builder.add_split_load(args.split_load);
+    builder.add_split_size(args.split_size);
     builder.add_next_id(args.next_id);
+    builder.add_origin_from(args.origin_from);
     builder.add_parent(args.parent);
     if let Some(x) = args.level_since { builder.add_level_since(x); }
     builder.add_level(args.level);
     if let Some(x) = args.members { builder.add_members(x); }
+    builder.add_origin_by(args.origin_by);
     builder.add_voters(args.voters);
     builder.finish()
   }
@@ -2785,6 +2795,41 @@ impl<'a> ConfState<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(ConfState::VT_PARENT, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn split_size(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_SPLIT_SIZE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn split_load(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_SPLIT_LOAD, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_from(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ConfState::VT_ORIGIN_FROM, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_by(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ConfState::VT_ORIGIN_BY, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_limit(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_ORIGIN_LIMIT, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ConfState<'_> {
@@ -2799,6 +2844,11 @@ impl ::flatbuffers::Verifiable for ConfState<'_> {
      .visit_field::<u32>("level", Self::VT_LEVEL, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("level_since", Self::VT_LEVEL_SINCE, false)?
      .visit_field::<u32>("parent", Self::VT_PARENT, false)?
+     .visit_field::<u64>("split_size", Self::VT_SPLIT_SIZE, false)?
+     .visit_field::<u64>("split_load", Self::VT_SPLIT_LOAD, false)?
+     .visit_field::<u32>("origin_from", Self::VT_ORIGIN_FROM, false)?
+     .visit_field::<u8>("origin_by", Self::VT_ORIGIN_BY, false)?
+     .visit_field::<u64>("origin_limit", Self::VT_ORIGIN_LIMIT, false)?
      .finish();
     Ok(())
   }
@@ -2810,6 +2860,11 @@ pub struct ConfStateArgs<'a> {
     pub level: u32,
     pub level_since: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub parent: u32,
+    pub split_size: u64,
+    pub split_load: u64,
+    pub origin_from: u32,
+    pub origin_by: u8,
+    pub origin_limit: u64,
 }
 impl<'a> Default for ConfStateArgs<'a> {
   #[inline]
@@ -2821,6 +2876,11 @@ impl<'a> Default for ConfStateArgs<'a> {
       level: 1,
       level_since: None,
       parent: 0,
+      split_size: 0,
+      split_load: 0,
+      origin_from: 0,
+      origin_by: 0,
+      origin_limit: 0,
     }
   }
 }
@@ -2855,6 +2915,26 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfStateBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u32>(ConfState::VT_PARENT, parent, 0);
   }
   #[inline]
+  pub fn add_split_size(&mut self, split_size: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_SPLIT_SIZE, split_size, 0);
+  }
+  #[inline]
+  pub fn add_split_load(&mut self, split_load: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_SPLIT_LOAD, split_load, 0);
+  }
+  #[inline]
+  pub fn add_origin_from(&mut self, origin_from: u32) {
+    self.fbb_.push_slot::<u32>(ConfState::VT_ORIGIN_FROM, origin_from, 0);
+  }
+  #[inline]
+  pub fn add_origin_by(&mut self, origin_by: u8) {
+    self.fbb_.push_slot::<u8>(ConfState::VT_ORIGIN_BY, origin_by, 0);
+  }
+  #[inline]
+  pub fn add_origin_limit(&mut self, origin_limit: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_ORIGIN_LIMIT, origin_limit, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ConfStateBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ConfStateBuilder {
@@ -2878,6 +2958,11 @@ impl ::core::fmt::Debug for ConfState<'_> {
       ds.field("level", &self.level());
       ds.field("level_since", &self.level_since());
       ds.field("parent", &self.parent());
+      ds.field("split_size", &self.split_size());
+      ds.field("split_load", &self.split_load());
+      ds.field("origin_from", &self.origin_from());
+      ds.field("origin_by", &self.origin_by());
+      ds.field("origin_limit", &self.origin_limit());
       ds.finish()
   }
 }

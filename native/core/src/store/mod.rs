@@ -30,6 +30,7 @@
 //! ├── read, scan, view, views                one snapshot, two tiers, pinned views
 //! ├── changes                                pages of the history
 //! ├── expired, agenda                        finds keys whose time is over
+//! ├── weigh                                  how much a group holds, to split it by
 //! ├── digest                                 the whole state, to compare replicas by
 //! └── database, compactions, keys, options, error   RocksDB itself
 //! ```
@@ -97,6 +98,7 @@ mod unowned;
 mod users;
 mod view;
 mod views;
+mod weigh;
 mod work;
 mod writing;
 

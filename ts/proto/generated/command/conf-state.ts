@@ -68,8 +68,33 @@ parent():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+splitSize():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 16);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+splitLoad():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+originFrom():number {
+  const offset = this.bb!.__offset(this.bb_pos, 20);
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+}
+
+originBy():number {
+  const offset = this.bb!.__offset(this.bb_pos, 22);
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+}
+
+originLimit():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 24);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startConfState(builder:flatbuffers.Builder) {
-  builder.startObject(6);
+  builder.startObject(11);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -108,12 +133,32 @@ static addParent(builder:flatbuffers.Builder, parent:number) {
   builder.addFieldInt32(5, parent, 0);
 }
 
+static addSplitSize(builder:flatbuffers.Builder, splitSize:bigint) {
+  builder.addFieldInt64(6, splitSize, BigInt('0'));
+}
+
+static addSplitLoad(builder:flatbuffers.Builder, splitLoad:bigint) {
+  builder.addFieldInt64(7, splitLoad, BigInt('0'));
+}
+
+static addOriginFrom(builder:flatbuffers.Builder, originFrom:number) {
+  builder.addFieldInt32(8, originFrom, 0);
+}
+
+static addOriginBy(builder:flatbuffers.Builder, originBy:number) {
+  builder.addFieldInt8(9, originBy, 0);
+}
+
+static addOriginLimit(builder:flatbuffers.Builder, originLimit:bigint) {
+  builder.addFieldInt64(10, originLimit, BigInt('0'));
+}
+
 static endConfState(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number):flatbuffers.Offset {
+static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number, splitSize:bigint, splitLoad:bigint, originFrom:number, originBy:number, originLimit:bigint):flatbuffers.Offset {
   ConfState.startConfState(builder);
   ConfState.addMembers(builder, membersOffset);
   ConfState.addNextId(builder, nextId);
@@ -121,6 +166,11 @@ static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Of
   ConfState.addLevel(builder, level);
   ConfState.addLevelSince(builder, levelSinceOffset);
   ConfState.addParent(builder, parent);
+  ConfState.addSplitSize(builder, splitSize);
+  ConfState.addSplitLoad(builder, splitLoad);
+  ConfState.addOriginFrom(builder, originFrom);
+  ConfState.addOriginBy(builder, originBy);
+  ConfState.addOriginLimit(builder, originLimit);
   return ConfState.endConfState(builder);
 }
 }

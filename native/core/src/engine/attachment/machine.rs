@@ -154,6 +154,25 @@ impl Attachment {
         self.ask(Request::Expired { group }, tag)
     }
 
+    /// See `Store::weigh`; as an answer under `tag`.
+    pub fn weigh(
+        &self,
+        group: u32,
+        tag: u32,
+        first: &[u8],
+        bytes: usize,
+    ) -> Result<(), EngineError> {
+        let first = first.to_vec();
+        self.ask(
+            Request::Weigh {
+                group,
+                first,
+                bytes,
+            },
+            tag,
+        )
+    }
+
     fn ask(&self, request: Request, tag: u32) -> Result<(), EngineError> {
         self.live(|core| {
             core.reading.ask(request, tag, &self.queues);

@@ -1,0 +1,43 @@
+// A store of real processes splits by itself, and the command line says why.
+import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { Client } from '../../ts/client.js';
+import { eraft } from './run.js';
+import { Supervisor } from './supervisor.js';
+
+test('a store outgrows its limit under a writer that notices nothing', { timeout: 120_000 }, async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
+  const supervisor = new Supervisor(folder);
+  t.after(async () => {
+    await supervisor.end('SIGTERM');
+    rmSync(folder, { recursive: true, force: true });
+  });
+  await supervisor.said(/3 nodes are running/);
+  const endpoints = supervisor.endpoints.split(',');
+  const run = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const post = (query: string) =>
+    fetch(`http://${endpoints[0]}/v1/cluster/shards?op=limits&${query}`, { method: 'POST' });
+  await using client = await Client.connect(endpoints, { timeoutMs: 60_000 });
+
+  assert.equal((await run('cluster', 'set', 'split-size', '8')).code, 2, 'a forgotten unit');
+  assert.equal((await post('size=8')).status, 400);
+  await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
+  assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
+  assert.equal((await run('cluster', 'set', 'split-size', '1MiB')).stdout, 'shards split when over 1.0 MiB\n');
+
+  const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
+  await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));
+  for (let count = 1; !/a split has made a shard.* from=2 +by=size/.test(supervisor.output); count++)
+    assert.equal((await client.increment('writes')).value, count);
+  for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);
+
+  await client.cluster.split('zürich');
+  await supervisor.said(/shards\.split.*zürich/);
+  await supervisor.said(/shards\.limits.*1048576/);
+  const { stdout } = await run('status');
+  assert.match(stdout, /^\d+ +p +1, 2, 3 .* from 2 by size \(over 1.0 MiB\)$/m);
+  assert.match(stdout, /^\d+ +zürich .* by hand$/m);
+});

@@ -1,0 +1,191 @@
+// Shards split by themselves, by size and by load; and stay whole where a split would not help.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import type { ShardInfo } from '../../../ts/client.js';
+import { unsplitLines } from '../../../ts/doctor/splits.js';
+import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import { ShardedStore } from './store.js';
+
+const AFTER_MS = 1_200;
+const VALUE = randomBytes(8 * KiB);
+const BY_SIZE = { by: 'size', limit: MiB };
+
+function open(seed: number, nodes: number, more: Partial<ReplicaOptions> = {}): Promise<ShardedStore> {
+  const options = { limits: { splitAfterMs: AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...more };
+  return ShardedStore.open({ seed, nodes, splits: '', options });
+}
+
+const numbered = (i: number): string => String(i).padStart(6, '0');
+const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
+
+async function fill(store: ShardedStore, prefix: string, mib: number, ttlMs?: number): Promise<void> {
+  for (let i = 0; i < (mib * MiB) / VALUE.length; i++)
+    await store.wait(store.client.put(`${prefix}${numbered(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
+}
+
+/** The shards, when there was time for all splits. */
+async function shardsOf(store: ShardedStore): Promise<readonly ShardInfo[]> {
+  for (;;) {
+    const before = await store.query();
+    await store.pass(1.5 * AFTER_MS);
+    const { number, shards } = await store.query();
+    if (number === before.number) return shards;
+  }
+}
+
+async function remarksOf(store: ShardedStore): Promise<string> {
+  return unsplitLines(await store.wait(store.client.status())).join('\n');
+}
+
+/** 1,000 operations a second. */
+async function load(store: ShardedStore, ms: number, call: (i: number) => Promise<unknown>): Promise<void> {
+  const calls: Promise<unknown>[] = [];
+  while (calls.length < ms) {
+    for (let i = 0; i < 20; i++) calls.push(call(calls.length));
+    await store.pass(20);
+  }
+  await store.wait(Promise.all(calls));
+}
+
+test('a store that grows splits between its prefixes, keeps its five copies, and remembers why', async () => {
+  await using store = await open(4701, 5);
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  await fill(store, 'apples/', 0.6);
+  assert.equal((await shardsOf(store))[0]?.origin, null);
+  await fill(store, 'pears/', 0.6);
+  const told = (await shardsOf(store)).map((shard) => [startOf(shard), shard.nodes.length]);
+  assert.deepEqual(told, [
+    ['', 5],
+    ['p', 5],
+  ]);
+  await store.wait(store.cluster.split('x'));
+  await store.wait(store.cluster.move(3, [1, 2, await store.join()]));
+  await store.crash(1, 2, 3, 4, 5, 6);
+  await store.start(1, 2, 3, 4, 5, 6);
+  await shardsOf(store);
+  const { shards = [], splitLimits } = await store.wait(store.sim.node(6).service.clusterStatus());
+  const origins = [
+    { from: 1, ...BY_SIZE },
+    { from: 2, ...BY_SIZE },
+    { from: 3, by: 'hand', limit: 0 },
+  ];
+  assert.deepEqual(
+    shards.map(({ origin }) => origin),
+    origins,
+  );
+  assert.deepEqual(splitLimits, { size: MiB, load: 50_000 });
+});
+
+test('a store far over the limit falls into fair pieces while nodes fail, and no boundary tells a key', async () => {
+  await using store = await open(4702, 3);
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  await store.wait(store.cluster.setSplitLimits({ size: null }));
+  await fill(store, '', 4);
+  assert.equal((await shardsOf(store)).length, 1);
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  for (const id of [1, 2, 3, 1, 2, 3]) {
+    await store.pass(store.below(400));
+    await store.crash(id);
+    await store.start(id);
+  }
+  await store.pass(6_000); // a request that was lost with a node has timed out
+  const firsts = (await shardsOf(store)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
+  const mibs = firsts.map((first, i) => (((firsts[i + 1] ?? 512) - first) * VALUE.length) / MiB);
+  assert.ok(
+    mibs.every((mib) => mib > 0.35 && mib <= 1),
+    `${mibs}`,
+  );
+});
+
+test('what is replaced, deleted or expired splits nothing, though it is still on disk', async () => {
+  await using store = await open(4703, 1);
+  await fill(store, 'deleted/', 1);
+  await fill(store, 'expired/', 1, 5_000);
+  for (let i = 0; i < 2; i++) await fill(store, 'replaced/', 0.8);
+  await store.wait(store.client.deleteRange({ prefix: 'deleted/' }));
+  await store.pass(5_000);
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await shardsOf(store)).length, 1);
+  assert.equal(await remarksOf(store), '');
+});
+
+test('a shard that was placed by hand stays whole until it is released, and one large value for good', async () => {
+  await using store = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
+  await store.wait(store.cluster.split('m'));
+  await store.wait(store.cluster.move(2, [1]));
+  await fill(store, 'a', 1.2);
+  await store.wait(store.client.put('z', new Uint8Array(MiB)));
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await shardsOf(store)).length, 2);
+  assert.match(await remarksOf(store), /^shard 2 is over 1.0 MiB, and is not split: it was placed by hand/m);
+  await store.wait(store.cluster.release(2));
+  assert.equal((await shardsOf(store)).length, 3);
+  assert.match(await remarksOf(store), /^shard 3 .*one value.*$/);
+});
+
+test('a middle that was found before another split is not used', async () => {
+  await using store = await open(4705, 1);
+  await store.wait(store.cluster.split('m'));
+  const order = { what: 'split', group: 2, id: 99, key: 'l' } as const;
+  store.sim.process(1).host?.order({ ...order, end: '' });
+  assert.equal((await shardsOf(store)).length, 2);
+  store.sim.process(1).host?.order({ ...order, end: 'm' });
+  assert.equal((await shardsOf(store)).length, 3);
+});
+
+test('the store beneath a state machine never splits', async () => {
+  await using store = await open(4706, 1, { kind: 'engine' });
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  await fill(store, '', 1.5);
+  assert.equal((await shardsOf(store)).length, 1);
+});
+
+test('load splits in its middle, once there is a node to spread it to', async () => {
+  await using store = await open(4707, 3);
+  await store.wait(store.cluster.setSplitLimits({ load: 750 }));
+  await fill(store, 'cold/', 0.5);
+  const call = (i: number) =>
+    i % 2 === 0 ? store.client.put(`hot/a${store.below(100)}`, 'v') : store.client.get(`hot/b${store.below(100)}`);
+  await load(store, 2 * AFTER_MS, call);
+  assert.match(await remarksOf(store), /^the store is over 750 operations\/s, .*Add nodes$/);
+  await store.join();
+  await load(store, 3 * AFTER_MS, call);
+  const shards = await shardsOf(store);
+  assert.deepEqual(shards.map(startOf), ['', 'hot/b']);
+  assert.deepEqual(shards[1]?.origin, { from: 2, by: 'load', limit: 750 });
+  assert.notEqual(shards[0]?.leader, shards[1]?.leader);
+});
+
+test('load that no boundary would part splits nothing, and the status says why for as long as it lasts', async () => {
+  await using store = await open(4708, 3);
+  await store.join();
+  await store.wait(store.cluster.setSplitLimits({ load: 500 }));
+  const { client } = store;
+  const any = (): string => numbered(store.below(1_000));
+  const loads: [RegExp, number, (i: number) => Promise<unknown>][] = [
+    [/on one key/, 2, (i) => client.increment(i % 10 === 0 ? any() : numbered(500))],
+    [/moves along the keys/, 2, (i) => client.put(numbered(i), 'v')],
+    [/transactions would need both/, 2, () => client.transact([{ delete: any() }, { delete: any() }])],
+    [/^$/, 2, () => client.get(any(), { consistency: 'stale' })],
+    [/^$/, 0.5, () => client.put(any(), 'a short burst')],
+  ];
+  for (const [why, times, call] of loads) {
+    await load(store, times * AFTER_MS, call);
+    assert.match(await remarksOf(store), why);
+    assert.equal((await shardsOf(store)).length, 1, `${why}`);
+    assert.equal(await remarksOf(store), '');
+  }
+});
+
+test('load makes no more than four shards for each node, be it on keys that are not there', async () => {
+  await using store = await open(4709, 2);
+  await store.wait(store.cluster.split('m'));
+  await store.wait(store.cluster.setReplicas(1));
+  await store.wait(store.cluster.setSplitLimits({ load: 100 }));
+  const read = () => store.client.get(numbered(store.below(1_000)));
+  await load(store, 10 * AFTER_MS, () => Promise.all([read(), read(), read()]));
+  assert.match(await remarksOf(store), /load has made 8 shards already/);
+  assert.equal((await shardsOf(store)).length, 2 + 8);
+});

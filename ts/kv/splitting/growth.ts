@@ -1,0 +1,112 @@
+import { EraftError } from '../../base/errors.js';
+import { FRAME } from '../../proto/frame.js';
+import { encodePlacementRequest } from '../../proto/placement.js';
+import { type Excess, type SplitLimits, splitLimitsOf, type Unsplit } from '../../proto/splitting.js';
+import type { GroupPlace } from '../../storage/index.js';
+import type { KvContext } from '../context.js';
+import type { Shard } from '../shard.js';
+import { answerTo } from '../system-rows.js';
+import { ByLoad, PERIODS } from './by-load.js';
+import { BySize } from './by-size.js';
+import { keyOf, type Verdict } from './middle.js';
+
+/** What a leader knows of the size and load of its shard. It holds for one term, one range and one choice of limits. */
+export class Growth {
+  readonly #context: KvContext;
+  readonly #shard: Shard;
+  readonly #start: string;
+  readonly #end: string;
+  readonly #term: number;
+  readonly #limits: SplitLimits;
+  readonly #load: ByLoad;
+  readonly #size: BySize | null;
+  readonly #unsplit = new Map<Excess['by'], Unsplit>();
+  /** When a split by size was not granted, unless one may be by now. */
+  #refusedAt: number | null = null;
+
+  constructor(context: KvContext, shard: Shard, { start, end }: GroupPlace) {
+    const { group, meter } = shard;
+    this.#context = context;
+    this.#shard = shard;
+    this.#start = keyOf(start);
+    this.#end = keyOf(end);
+    this.#term = group.node.term;
+    this.#limits = splitLimitsOf(context.host.membership.conf.splitLimits);
+    const has = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
+    this.#load = new ByLoad(meter, has, context.clock.now());
+    this.#size = this.#limits.size === null ? null : new BySize(context, group.id, meter, this.#limits.size);
+  }
+
+  get holds(): boolean {
+    const { host } = this.#context;
+    const { isCurrent, isStopped, node, id } = this.#shard.group;
+    const { size, load } = splitLimitsOf(host.membership.conf.splitLimits);
+    const facts = host.atlas.find(id);
+    const isSame =
+      facts?.end === this.#end && !facts.system && size === this.#limits.size && load === this.#limits.load;
+    return isSame && isCurrent && !isStopped && node.term === this.#term;
+  }
+
+  get unsplit(): Iterable<Unsplit> {
+    return this.#unsplit.values();
+  }
+
+  async lookAtLoad(now: number): Promise<void> {
+    const limit = this.#limits.load;
+    if (limit === null || now - this.#load.since < this.#periodMs) return;
+    await this.#follow({ by: 'load', limit }, this.#load.judge(now, limit));
+  }
+
+  /** Returns whether it is time to `weigh`. */
+  lookAtSize(now: number, estimate: number): boolean {
+    const found = this.#size?.look(estimate);
+    if (found === 'small') this.#unsplit.delete('size');
+    return found === 'due' && (this.#refusedAt === null || now - this.#refusedAt >= this.#periodMs);
+  }
+
+  /** May take minutes. So after a refusal it is first asked whether that would be in vain. */
+  async weigh(): Promise<void> {
+    const limit = this.#limits.size;
+    if (this.#size === null || limit === null || !this.holds) return;
+    const excess = { by: 'size', limit } as const;
+    const why = this.#refusedAt === null ? '' : await this.#ask(excess, '');
+    this.#refusedAt = this.#context.clock.now(); // also if it cannot be read
+    if (why !== '' && !this.#unsplit.has('size')) return;
+    const verdict = why === '' ? await this.#size.judge(this.#start, () => this.holds) : { why };
+    await this.#follow(excess, verdict);
+    if (verdict === null) this.#refusedAt = null;
+  }
+
+  get #periodMs(): number {
+    return this.#context.limits.splitAfterMs / PERIODS;
+  }
+
+  async #follow(excess: Excess, verdict: Verdict | null): Promise<void> {
+    if (!this.holds) return;
+    const why = verdict === null ? '' : 'why' in verdict ? verdict.why : await this.#ask(excess, verdict.key);
+    if (why === '') this.#unsplit.delete(excess.by);
+    else this.#unsplit.set(excess.by, { shard: this.#shard.group.id, ...excess, why });
+  }
+
+  /** @param key - '': only whether it would be granted @returns why not; '': it is */
+  async #ask(excess: Excess, key: string): Promise<string> {
+    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
+    try {
+      await answerTo(
+        this.#context.ask,
+        encodePlacementRequest({ what: 'outgrown', ...excess, ...keys }),
+        FRAME.configuration,
+      );
+      return '';
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      return error.code === 'ERAFT_BAD_REQUEST'
+        ? error.message
+        : `the last attempt has failed (${error.code}). It is tried again`;
+    }
+  }
+}
+
+function base64Of(key: string): string {
+  return Buffer.from(key, 'latin1').toString('base64');
+}

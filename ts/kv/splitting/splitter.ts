@@ -1,0 +1,70 @@
+// Shards split by themselves. Who leads one measures it, finds a boundary, and asks the controller, which may object (ts/cluster/split-rules.ts).
+//
+//   growth.ts   one shard           by-size.ts, by-load.ts   is it over a limit?
+//   meter.ts    counts and samples  middle.ts                where to split
+import type { Unsplit } from '../../proto/splitting.js';
+import type { KvContext } from '../context.js';
+import type { Shard } from '../shard.js';
+import { Growth } from './growth.js';
+
+/** Each shard is looked at so often within `splitAfterMs`, and so many of them in one tick. */
+const LOOKS = 30;
+const OF_TICK_MAX = 16;
+const UNSPLIT_MAX = 32;
+
+/** Looks at the shards that this node leads, in turn. */
+export class Splitter {
+  readonly #context: KvContext;
+  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #growths = new WeakMap<Shard, Growth>();
+  /** Shards that fill evenly are due together. They are read one after the other: the first of these now. */
+  readonly #toWeigh = new Set<Growth>();
+  #round: Shard[] = [];
+  #roundAt: number;
+
+  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
+    this.#context = context;
+    this.#shards = shards;
+    this.#roundAt = context.clock.now();
+  }
+
+  /** For the status: of many, the first ones. */
+  get unsplit(): readonly Unsplit[] {
+    const growths = [...this.#shards.values()].map((shard) => this.#growths.get(shard));
+    return growths.flatMap((growth) => (growth?.holds ? [...growth.unsplit] : [])).slice(0, UNSPLIT_MAX);
+  }
+
+  tick(now: number): void {
+    if (this.#round.length === 0) {
+      if (now - this.#roundAt < this.#context.limits.splitAfterMs / LOOKS) return;
+      this.#roundAt = now;
+      this.#round = [...this.#shards.values()].filter(({ group }) => group.isCurrent);
+    }
+    for (const shard of this.#round.splice(-OF_TICK_MAX)) this.#look(shard, now);
+  }
+
+  #look(shard: Shard, now: number): void {
+    const place = this.#context.machine.place(shard.group.id);
+    if (place === null || place.system) return;
+    const known = this.#growths.get(shard);
+    const growth = known?.holds ? known : new Growth(this.#context, shard, place);
+    this.#growths.set(shard, growth);
+    if (!growth.holds) return;
+    void this.#attend(growth, growth.lookAtLoad(now));
+    if (!growth.lookAtSize(now, place.bytes) || this.#toWeigh.has(growth)) return;
+    if (this.#toWeigh.add(growth).size === 1) void this.#weighAll();
+  }
+
+  async #weighAll(): Promise<void> {
+    for (const growth of this.#toWeigh) {
+      await this.#attend(growth, growth.weigh());
+      this.#toWeigh.delete(growth);
+    }
+  }
+
+  #attend(growth: Growth, work: Promise<void>): Promise<void> {
+    return work.catch((error: unknown) => {
+      if (growth.holds) this.#context.logger.warn('a shard cannot be measured now', { error });
+    });
+  }
+}
