@@ -33,11 +33,13 @@ export class OpenCut {
   readonly generation: number;
   readonly #channel: Channel;
   readonly #shards: readonly (CutRange & { readonly shard: Shard })[];
+  readonly #brief: boolean;
   readonly #leave: () => void;
 
-  private constructor(channel: Channel, { id, shards }: Cut, generation: number) {
+  private constructor(channel: Channel, { id, shards }: Cut, brief: boolean) {
+    this.#brief = brief;
     this.id = id;
-    this.generation = generation;
+    this.generation = channel.generation;
     this.#channel = channel;
     // No neighbour: they keep their ranges, whatever splits.
     this.#shards = shards.map((each) => ({ ...each, shard: { ...keysOf(each), group: each.group, neighbour: 0 } }));
@@ -47,7 +49,7 @@ export class OpenCut {
   /** Whoever gets one has to `close` it. @throws EraftError, as any read */
   static async open(channel: Channel, singles: SingleRequests, o: CutOptions): Promise<OpenCut> {
     const ranges = o.ranges.map(({ first, end }) => ({ first: hexOf(first), end: hexOf(end) })).sort(byFirst);
-    const { cut, generation } = await singles.ask({
+    return await singles.ask({
       frame: encodeCutRequest({ what: 'open', ranges, brief: o.brief }),
       kind: FRAME.cut,
       answerKind: FRAME.cutReply,
@@ -55,9 +57,9 @@ export class OpenCut {
       deadline: o.deadline,
       signal: o.signal,
       generation: undefined,
-      decode: (body) => ({ cut: decodeCut(body), generation: channel.generation }),
+      decode: (body) => new OpenCut(channel, decodeCut(body), o.brief),
+      discard: (cut) => cut.close(),
     });
-    return new OpenCut(channel, cut, generation);
   }
 
   /** The shard that had this key, if it is in the cut. */
@@ -76,7 +78,7 @@ export class OpenCut {
     const channel = this.#channel;
     if (channel.isUp && channel.generation === this.generation)
       channel.send(
-        encodeCutRequest({ what: 'close', id: this.id }),
+        encodeCutRequest({ what: 'close', id: this.id, brief: this.#brief }),
         FRAME.cut,
         DEFAULT_GROUP,
         1,

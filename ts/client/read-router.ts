@@ -53,6 +53,13 @@ export class ReadRouter implements ChannelUser, ReadOwner {
 
   /** Takes a read. @throws EraftError: nothing was kept of it then */
   submit(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void {
+    const waiting = this.backlog.keys + this.#wide.waiting;
+    if (waiting >= this.#limits.queueKeysMax || this.backlog.bytes >= this.#limits.queueBytesMax) {
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `too many reads are waiting to be sent: ${waiting} keys. Call again later`,
+      );
+    }
     const shard = this.#shardOf(keys);
     if (shard !== undefined) this.#submitTo(shard, call, keys, kind, signal);
     else {
@@ -79,12 +86,6 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   ): void {
     const { bytes } = this.backlog;
     const waiting = this.backlog.keys + this.#wide.waiting;
-    if (waiting >= this.#limits.queueKeysMax || bytes >= this.#limits.queueBytesMax) {
-      throw new EraftError(
-        'ERAFT_OVERLOADED',
-        `too many reads are waiting to be sent: ${waiting} keys. Call again later`,
-      );
-    }
     this.#place(
       shard,
       call,

@@ -23,6 +23,8 @@ export interface SingleOptions<T> {
   readonly generation: number | undefined;
   /** @throws ERAFT_BAD_REQUEST for a malformed body */
   decode(body: Uint8Array): T;
+  /** For an answer that nobody waits for any more. */
+  discard?(value: T): void;
 }
 
 /** One such request and its caller. */
@@ -71,6 +73,7 @@ class SingleRequest<T> extends Call implements Awaiting {
     const value = this.options.decode(body);
     this.outstanding = false;
     if (this.#parts.pending.settle(this)) this.#resolve(value);
+    else this.options.discard?.(value);
   }
 
   onRefused(error: EraftError): void {

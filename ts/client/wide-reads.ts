@@ -22,11 +22,17 @@ const GLANCE: ReadKind = {
 };
 const READ: ReadKind = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.marks };
 const COMPARISONS_MAX = 3;
+/** Where rounds are slow, one comparison is enough. */
+const COMPARING_MS_MAX = 200;
 /** Calls share a cut. If one of their shards has just died, the others go on without it after this time. */
 const CUT_MS = 3_000;
+const APART_MS = 10_000;
+const ALL = '';
 
 interface Waiter {
   readonly read: WideRead;
+  /** Their groups. */
+  readonly shards: string;
   readonly resolve: (sight: Sight | undefined) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -39,7 +45,8 @@ export class WideReads {
   readonly #seen = new SeenVersions();
   /** For the next cut: one that was asked for before a call began may be older than it. */
   #waiters: Waiter[] = [];
-  #isCutting = false;
+  readonly #cutting = new Set<string>();
+  #apartUntil = Number.NEGATIVE_INFINITY;
   /** Keys of the calls that wait for the next cut. */
   waiting = 0;
 
@@ -64,6 +71,7 @@ export class WideReads {
   // Checked: test/scenarios/shards/many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
+    const began = this.#parts.turn.now();
     const read = new WideRead(this.#wide, call, keys);
     let before = this.#seen.of(read.keys) ?? (await read.round(this.#shards, GLANCE))?.versions;
     for (let rounds = 1; !call.done; rounds++) {
@@ -73,7 +81,8 @@ export class WideReads {
         return read.answer(now);
       }
       before = now?.versions;
-      const ofCut = rounds % COMPARISONS_MAX === 0 ? await this.#fromCut(read) : undefined;
+      const isInVain = rounds % COMPARISONS_MAX === 0 || this.#parts.turn.now() - began > COMPARING_MS_MAX;
+      const ofCut = isInVain ? await this.#fromCut(read) : undefined;
       if (ofCut !== undefined) return read.answer(ofCut);
     }
   }
@@ -82,22 +91,32 @@ export class WideReads {
   #fromCut(read: WideRead): Promise<Sight | undefined> {
     this.waiting += read.keys.length;
     this.#parts.turn.touch();
-    return new Promise((resolve, reject) => this.#waiters.push({ read, resolve, reject }));
+    const shards = [...new Set(read.keys.map((key) => this.#shards.of(key).group))].sort().join();
+    return new Promise((resolve, reject) => this.#waiters.push({ read, shards, resolve, reject }));
   }
 
-  /** The end of a turn: asks for one cut at a time, for all who wait. */
+  /** The end of a turn: asks for one cut at a time, for all who wait. After a failure, only calls to the same shards share one. */
   flush(): void {
-    if (this.#isCutting || this.#waiters.length === 0) return;
-    this.waiting = 0;
-    for (const { read, resolve } of this.#waiters) if (read.call.done) resolve(undefined);
-    const waiters = this.#waiters.splice(0).filter(({ read }) => !read.call.done);
-    if (waiters.length > 0) void this.#cut(waiters);
+    if (this.#waiters.length === 0 || this.#cutting.has(ALL)) return;
+    const isApart = this.#parts.turn.now() < this.#apartUntil;
+    const companies = new Map<string, Waiter[]>();
+    for (const waiter of this.#waiters.splice(0)) {
+      const name = isApart ? waiter.shards : ALL;
+      if (this.#cutting.has(name)) {
+        this.#waiters.push(waiter);
+        continue;
+      }
+      this.waiting -= waiter.read.keys.length;
+      if (waiter.read.call.done) waiter.resolve(undefined);
+      else if (!companies.get(name)?.push(waiter)) companies.set(name, [waiter]);
+    }
+    for (const [name, waiters] of companies) void this.#cut(name, waiters);
   }
 
-  async #cut(waiters: readonly Waiter[]): Promise<void> {
+  async #cut(name: string, waiters: readonly Waiter[]): Promise<void> {
     const { channel, turn } = this.#parts;
     let cut: OpenCut;
-    this.#isCutting = true;
+    this.#cutting.add(name);
     try {
       const options = {
         ranges: this.#rangesOf(waiters),
@@ -107,6 +126,7 @@ export class WideReads {
       };
       cut = await OpenCut.open(channel, this.#singles, options);
     } catch (error) {
+      this.#apartUntil = turn.now() + APART_MS;
       for (const { read, resolve, reject } of waiters) {
         if (EraftError.is(error) && mayRead(error)) {
           read.refusal = error;
@@ -115,7 +135,7 @@ export class WideReads {
       }
       return;
     } finally {
-      this.#isCutting = false;
+      this.#cutting.delete(name);
       turn.touch();
     }
     const kind = { consistency: CONSISTENCY.cut, minRevision: cut.id, flags: 0 };

@@ -150,6 +150,10 @@ export class Group<W> implements AppendSource {
     else this.#options.wake();
   }
 
+  get isOnHold(): boolean {
+    return this.#holders > 0;
+  }
+
   /** Commands gather until what this returns is called, once; or until somebody else is to lead. */
   hold(): () => void {
     this.#holders++;

@@ -16,6 +16,7 @@ const PART_BYTES = 512 * 1024;
 
 /** One backup, from the first request for it to the last. */
 class Backup {
+  readonly isOfShard: boolean;
   askedAt = 0;
   /** Who asked last. */
   reader: Requester | null = null;
@@ -28,7 +29,8 @@ class Backup {
   #next = 0;
   #last: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
 
-  constructor(bytes: Bytes) {
+  constructor(bytes: Bytes, isOfShard: boolean) {
+    this.isOfShard = isOfShard;
     this.#bytes = bytes;
   }
 
@@ -106,22 +108,26 @@ export class Backups {
 
   #begin(id: number, part: number, cut: number, group: number): Backup {
     if (part !== 0) throw lost();
-    if (this.#open() >= BACKUPS_MAX) {
+    if (this.#open(cut !== 0) >= BACKUPS_MAX) {
       for (const [each, { reader }] of this.#backups) if (reader?.alive === false) this.#end(each);
     }
-    if (this.#open() >= BACKUPS_MAX) {
+    if (this.#open(cut !== 0) >= BACKUPS_MAX) {
       throw new EraftError('ERAFT_OVERLOADED', `this replica is sending ${BACKUPS_MAX} backups already`);
     }
     const isWanted = (): boolean => this.#backups.get(id) === backup;
     const first = this.#context.host.group.id;
     const onShard = (shard: number): void => backup.waitFor(shard === 0 || shard === first ? null : lateShard(shard));
-    const backup: Backup = new Backup(cut === 0 ? this.#bytes.all(isWanted, onShard) : this.#bytes.kept(cut, group));
+    const backup: Backup = new Backup(
+      cut === 0 ? this.#bytes.all(isWanted, onShard) : this.#bytes.kept(cut, group),
+      cut !== 0,
+    );
     this.#backups.set(id, backup);
     return backup;
   }
 
-  #open(): number {
-    return [...this.#backups.values()].filter(({ over }) => !over).length;
+  /** Whole backups wait for single shards of other nodes, so they must not take their places. */
+  #open(isOfShard: boolean): number {
+    return [...this.#backups.values()].filter((backup) => !backup.over && backup.isOfShard === isOfShard).length;
   }
 
   #end(id: number): void {
@@ -131,7 +137,7 @@ export class Backups {
 }
 
 function lateShard(shard: number): string {
-  return `shard ${shard} does not answer, and a backup needs all shards. eraft status says which nodes are away`;
+  return `shard ${shard} does not answer, or waits for one that does not, and a backup needs all shards. eraft status says which nodes are away`;
 }
 
 function lost(): EraftError {

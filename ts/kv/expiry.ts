@@ -62,7 +62,9 @@ export class Expiry {
   holdsReads(): boolean {
     if (this.#dueAt === NEVER) return false;
     if (this.#roundAt === null && this.#dueAt <= this.#group.logTime.now) this.#plan();
-    return this.#context.clock.now() < this.#holdUntil;
+    const now = this.#context.clock.now();
+    if (this.#group.isOnHold && this.#dueAt <= this.#group.logTime.now) this.#holdUntil = now + HOLD_MS_MAX; // by a cut, which ends
+    return now < this.#holdUntil;
   }
 
   /** Would time be lost if this leader went now? */

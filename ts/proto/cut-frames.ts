@@ -36,7 +36,7 @@ export type CutStep =
 export type CutRequest =
   /** `brief`: for one round of point reads. */
   | { readonly what: 'open'; readonly ranges: readonly CutRange[]; readonly brief: boolean }
-  | { readonly what: 'close'; readonly id: number }
+  | { readonly what: 'close'; readonly id: number; readonly brief: boolean }
   | { readonly what: 'look' }
   | CutStep;
 
@@ -77,7 +77,8 @@ const FORMS = new Map<unknown, Check>([
   ['open', hasFields({ ranges: areRanges({}), brief: isFlag })],
   ['look', hasFields({})],
   ['drain', isCut],
-  ...['close', 'pin', 'confirm', 'keep', 'drop'].map((what) => [what, hasFields({ id: isCount })] as const),
+  ['close', hasFields({ id: isCount, brief: isFlag })],
+  ...['pin', 'confirm', 'keep', 'drop'].map((what) => [what, hasFields({ id: isCount })] as const),
 ]);
 
 /** @throws ERAFT_FRAME_TOO_LARGE */

@@ -62,7 +62,8 @@ export class CutDesk {
   async #answer(request: CutRequest, pending: Pending): Promise<Cut> {
     if (request.what === 'open') return await this.#open(request.ranges, request.brief, pending);
     if (request.what === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
-    if (request.what === 'close') this.#end(this.#ticketsOf(pending.from, request.id)[0]);
+    if (request.what === 'close')
+      this.#end(this.#ticketsOf(pending.from, request.id).find(({ brief }) => brief === request.brief));
     else await this.#holds.step(request);
     return NO_CUT;
   }

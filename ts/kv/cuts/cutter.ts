@@ -20,7 +20,7 @@ import { survey } from './survey.js';
 /** Between attempts; it doubles. */
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
-/** After a cut, a node rests twice its time for each node there is: so all of them together hold a shard for less than half of the time. */
+/** After a cut, a node rests twice its time for each node there is: so all of them together hold a shard for less than half of the time, unless cuts are slow. */
 const REST_PER_NODE = 2;
 const REST_MS_MAX = HOLD_MS;
 /** Ids below it mean something else to a scan. */
