@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 import { amount, counted, named } from '../ts/base/words.js';
 import { idsOf } from '../ts/doctor/finding.js';
-import { originText, unsplitLines } from '../ts/doctor/splits.js';
+import { originText, stuckLines, unsplitLines } from '../ts/doctor/splits.js';
 import { type Standing, standingsOf } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import { type Act, ActionButton, leadShard, moveShard, releaseShard, split } from './actions.js';
@@ -55,7 +55,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
             </p>
           ),
       )}
-      {unsplitLines(status).map((line) => (
+      {[...unsplitLines(status), ...stuckLines(status)].map((line) => (
         <p key={line} class="notice note">
           {line.charAt(0).toUpperCase() + line.slice(1)}.
         </p>

@@ -128,6 +128,12 @@ doorTest('a split store serves the same commands, transactions and scripts', asy
   ]);
   await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
   assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
+  const numbered =
+    "local i = redis.call('incr', 'id') redis.call('set', 'job' .. i, 1) redis.call('set', 'state' .. i, 1)";
+  await Promise.all([redis, another()].flatMap((each) => Array.from({ length: 5 }, () => each.eval(numbered, 0))));
+  assert.equal(await redis.eval("return #redis.call('keys', 'state*')", 0), 10);
+  await redis.pipeline().eval("redis.call('set', KEYS[1], redis.call('get', 'z'))", 1, 'c').set('c', 'last').exec();
+  assert.equal(await redis.get('c'), 'last');
   await redis.expire('b', 1_000);
   for (const isChanged of [false, true]) {
     await redis.watch('b');

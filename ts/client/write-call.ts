@@ -9,6 +9,8 @@ import type { Decision, Entry, Written } from './key-value.js';
 /** Where a write waits: a parcel that was not sent, or a batch that was. */
 export interface WritePlace {
   withdraw(call: WriteCall): Outcome;
+  /** What is here may still be applied, whatever its callers were told. */
+  readonly isInDoubt?: boolean;
   /** Why it could not be sent, or was refused, last. */
   readonly lastRefusal: EraftError | undefined;
 }
@@ -32,6 +34,8 @@ export class WriteCall extends Call {
   place: WritePlace | undefined;
   /** Rises from call to call. */
   order = 0;
+  /** It has met a key that stays lent. */
+  isHeldUp = false;
   /** Its headers and bytes in the source of its parcel. */
   headersFrom = 0;
   headers = 0;
@@ -51,6 +55,11 @@ export class WriteCall extends Call {
     this.shape = shape;
     this.codec = codec;
     this.keys = keys;
+  }
+
+  /** May it still be applied? */
+  get isOpen(): boolean {
+    return !this.done || this.place?.isInDoubt === true;
   }
 
   withdraw(): Outcome {

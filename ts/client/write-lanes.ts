@@ -2,6 +2,7 @@
 //
 // SAFETY: the writes to a key keep their order, although they take different ways.
 // Claim:   a write is given to a pipeline only when each earlier one with one of its keys is answered, or is in that same pipeline.
+//          That a caller has given up is no answer.
 // Why:     what is in a lane or waits is known by its keys. Plain writes are too many for that: a write enters a lane when all earlier
 //          plain ones to its shards are answered. Keys with the same hash count as one, which only adds order.
 // Checked: test/scenarios/shards/transaction-order.test.ts
@@ -60,7 +61,9 @@ interface Placed extends Footprint {
 }
 
 export class WriteLanes {
-  readonly pipelines: Pipelines<WritePipeline>;
+  readonly #lanes: Pipelines<WritePipeline>;
+  /** Lanes for writes whose keys stay lent. There they hold up only each other. */
+  readonly #sidings: Pipelines<WritePipeline>;
   /** In order. Those that are done go now and then. */
   #placed: Placed[] = [];
   readonly #byKey = new Map<number, Placed[]>();
@@ -72,7 +75,9 @@ export class WriteLanes {
   readonly #apart = new Map<number, number>();
 
   constructor(open: (shard: Shard) => WritePipeline) {
-    this.pipelines = new Pipelines((shard) => open({ ...shard, neighbour: 0 })); // a home stays one, however it splits
+    const openLane = (shard: Shard): WritePipeline => open({ ...shard, neighbour: 0 }); // a home stays one, however it splits
+    this.#lanes = new Pipelines(openLane);
+    this.#sidings = new Pipelines(openLane);
   }
 
   /** Must plain writes ask here? */
@@ -84,28 +89,58 @@ export class WriteLanes {
     return this.#waitingKeys.size + this.#waitingRanges.length > 0;
   }
 
-  /** The home of the lane that this write has to take. */
-  wayOf({ hashes, shards, home }: Footprint, kind: number, now: number): Shard | 'plain' | 'wait' {
+  /** The lane that this write has to take. */
+  wayOf(
+    call: WriteCall,
+    { hashes, shards, home }: Footprint,
+    kind: number,
+    now: number,
+  ): WritePipeline | 'plain' | 'wait' {
     if (this.#waitingRanges.some((range) => shards.some((shard) => overlap(range, shard)))) return 'wait';
-    let lane: WritePipeline | undefined;
-    for (const hash of hashes) {
-      const before = this.#openOf(hash)?.at(-1)?.lane ?? lane;
-      if (this.#waitingKeys.has(hash) || (lane !== undefined && before !== lane)) return 'wait';
-      lane = before;
-    }
+    const lane = this.#laneBefore(hashes);
+    if (lane === 'wait') return lane;
     const apart =
       this.#apart.size === 0 ? undefined : shards.find(({ group }) => now < (this.#apart.get(group) ?? now));
-    if (lane === undefined) return shards.length > 1 ? (apart ?? home) : 'plain';
+    if (call.isHeldUp && MAY_BE_WIDE.has(kind)) {
+      const siding = this.#sidings.of(apart ?? home);
+      return (lane ?? siding) === siding ? siding : 'wait';
+    }
+    if (lane === undefined) return shards.length > 1 ? this.#lanes.of(apart ?? home) : 'plain';
     if (lane.silence.isLong(now) || (apart !== undefined && apart.group !== lane.group)) return 'wait';
-    // A plain write follows a wide one, but not its likes: they would never find back.
-    const isWide = (placed: Placed): boolean => placed.shards.length > 1 && !placed.call.done;
-    const follows = (): boolean => MAY_BE_WIDE.has(kind) && hashes.some((hash) => this.#byKey.get(hash)?.some(isWide));
-    return shards.length > 1 || follows() ? lane.shard : 'wait';
+    return shards.length > 1 || this.#follows(hashes, kind) ? lane : 'wait';
+  }
+
+  /** The one that has the earlier writes to these keys. */
+  #laneBefore(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
+    let lane: WritePipeline | undefined;
+    for (const hash of hashes) {
+      if (this.#waitingKeys.has(hash)) return 'wait';
+      const before = this.#openOf(hash)?.at(-1);
+      if (before === undefined) continue;
+      if (before.call.done || before.lane !== (lane ?? before.lane)) return 'wait';
+      lane = before.lane;
+    }
+    return lane;
+  }
+
+  /** A plain write follows a wide one, but not its likes: they would never find back. An append would copy its whole value there. */
+  #follows(hashes: readonly number[], kind: number): boolean {
+    const isWide = ({ shards, call }: Placed): boolean => shards.length > 1 && !call.done;
+    return MAY_BE_WIDE.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isWide));
+  }
+
+  get all(): WritePipeline[] {
+    return [...this.#lanes.all(), ...this.#sidings.all()];
+  }
+
+  flush(mayGoOn: () => boolean): void {
+    this.#lanes.flush(mayGoOn);
+    this.#sidings.flush(mayGoOn);
   }
 
   #openOf(hash: number): Placed[] | undefined {
     const placed = this.#byKey.get(hash);
-    while (placed?.at(-1)?.call.done === true) placed.pop();
+    while (placed?.at(-1)?.call.isOpen === false) placed.pop();
     return placed;
   }
 
@@ -131,7 +166,7 @@ export class WriteLanes {
     const meets = (ranges: Iterable<Range>): boolean => [...ranges].some((range) => overlap(range, shard));
     if (meets(this.#waitingRanges)) return true;
     const waits =
-      meets(this.#waitingShards.values()) || this.#placed.some(({ call, shards }) => !call.done && meets(shards));
+      meets(this.#waitingShards.values()) || this.#placed.some(({ call, shards }) => call.isOpen && meets(shards));
     if (waits) this.#waitingRanges.push(shard);
     return waits;
   }
@@ -143,17 +178,17 @@ export class WriteLanes {
     this.#waitingRanges = [];
   }
 
-  /** These have left their lane, as it cannot get the keys of `group`. Returns them as they were called. */
+  /** See `PipelineOwner.heldUpBy`. Returns them as they were called. */
   takeBack(loose: readonly LooseWrite[], group: number, now: number): LooseWrite[] {
     const calls = new Set(loose.map(({ call }) => call));
-    this.#keep(this.#placed.filter(({ call }) => !call.done && !calls.has(call)));
-    this.#apart.set(group, now + APART_MS);
+    this.#keep(this.#placed.filter(({ call }) => call.isOpen && !calls.has(call)));
+    if (group !== 0) this.#apart.set(group, now + APART_MS);
     return loose.map(({ call, commands }) => ({ call, commands: withWidth(commands, 0) }));
   }
 
   /** Forgets what is answered, when that is worth it. */
   sweep(): void {
-    if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => !call.done));
+    if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => call.isOpen));
   }
 
   #keep(kept: readonly Placed[]): void {

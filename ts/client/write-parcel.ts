@@ -259,10 +259,10 @@ export class WriteQueue {
   }
 }
 
-/** The least `order` of a call in them that is not done; Infinity: none. */
+/** The least `order` of a call in them that is open; Infinity: none. */
 export function firstOrderOf(parcels: readonly WriteParcel[]): number {
   let first = Number.POSITIVE_INFINITY;
-  for (const { calls } of parcels) for (const { done, order } of calls) if (!done && order < first) first = order;
+  for (const { calls } of parcels) for (const { isOpen, order } of calls) if (isOpen && order < first) first = order;
   return first;
 }
 

@@ -29,8 +29,8 @@ import type { Turn } from './turn.js';
 import type { WriteCall } from './write-call.js';
 import { type Command, WriteIntake } from './write-intake.js';
 import { type Backlog, firstOrderOf, type LooseWrite, type WriteParcel, WriteQueue } from './write-parcel.js';
-import { type BatchOwner, WriteBatch, WriteSession } from './write-session.js';
-import { settleApplied, settleForgotten } from './write-settle.js';
+import { type BatchOwner, WriteBatch, WriteSession, WriteSessions } from './write-session.js';
+import { blame, settleApplied, settleForgotten } from './write-settle.js';
 
 export interface PipelineParts {
   readonly channel: Channel;
@@ -51,7 +51,7 @@ export interface PipelineOwner {
   readonly traffic: Traffic;
   /** A group of which it was thought that it has all of `shard` has refused a key. Nothing of `loose` was applied there, or will be. */
   notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void;
-  /** The keys of `group` cannot be had for wide writes. Nothing of `loose` was applied, or will be. */
+  /** The keys of `group` cannot be had for wide writes; 0: those of single calls. Nothing of `loose` was applied, or will be. */
   heldUpBy(group: number, loose: readonly LooseWrite[]): void;
   /** A deletion has done its part here, and there are more. */
   goOn(deletion: WriteCall): void;
@@ -71,10 +71,8 @@ export class WritePipeline implements BatchOwner {
   readonly #window = new SendWindow();
   /** Copies on the link, batches that left their session included. */
   readonly #lane: Lane;
-  #session: WriteSession | undefined;
+  readonly #sessions = new WriteSessions();
   #registering = false;
-  /** Sessions that get no new batches, with batches that are still in doubt. */
-  #retired: WriteSession[] = [];
   #lastRefusal: EraftError | undefined;
 
   constructor(parts: PipelineParts, owner: PipelineOwner, shard: Shard) {
@@ -93,23 +91,17 @@ export class WritePipeline implements BatchOwner {
 
   /** Nobody waits for anything that it was given. */
   get isIdle(): boolean {
-    return this.#queue.isEmpty && this.#session?.isAwaited !== true && !this.#hasOldCalls;
+    return this.#queue.isEmpty && !this.#sessions.isAwaited;
   }
 
-  /** The first of them, by `WriteCall.order`; Infinity: none. */
-  get firstAwaited(): number {
-    const batches = [...this.#retired, this.#session].flatMap((session) => session?.batches ?? []);
-    return firstOrderOf([...batches.map(({ parcel }) => parcel), ...this.#queue.parcels]);
+  /** The first call that may still be applied, by `WriteCall.order`; Infinity: none. */
+  get firstOpen(): number {
+    return firstOrderOf([...this.#sessions.batches.map(({ parcel }) => parcel), ...this.#queue.parcels]);
   }
 
   /** Nor does it still find out what became of a batch whose callers gave up. */
   get isQuiet(): boolean {
-    const waits = this.#registering || this.#retired.length > 0 || (this.#session?.batches.length ?? 0) > 0;
-    return this.#queue.isEmpty && !waits;
-  }
-
-  get #hasOldCalls(): boolean {
-    return this.#retired.length > 0 && this.#retired.some((session) => session.isAwaited);
+    return this.#queue.isEmpty && !this.#registering && this.#sessions.isEmpty;
   }
 
   /** Why writes could not be sent lately. */
@@ -126,20 +118,21 @@ export class WritePipeline implements BatchOwner {
   flush(): void {
     const { channel } = this.#parts;
     if (!channel.isUp || this.#backoff.waiting) return;
-    for (const session of this.#retired) this.#repeat(session);
-    if (this.#session !== undefined) this.#repeat(this.#session);
-    const mustWait = this.#hasOldCalls;
+    for (const session of this.#sessions.retired) this.#repeat(session);
+    if (this.#sessions.current !== undefined) this.#repeat(this.#sessions.current);
+    const mustWait = this.#sessions.hasOldCalls;
     while (!this.#queue.isEmpty && this.#hasRoom() && channel.isUp && !this.#backoff.waiting) {
-      if (this.#session === undefined) {
+      if (this.#sessions.current === undefined) {
         this.#register();
         return;
       }
-      if (mustWait || this.#session.span > LIMITS.sessionWindow) return;
+      if (mustWait || this.#sessions.current.span > LIMITS.sessionWindow) return;
       // A log record takes few ranges. So they go one batch after the other, and what was called behind them waits its turn.
-      if (this.#queue.beginsWithRanges && this.#session.batches.some(({ parcel }) => parcel.ranges > 0)) return;
+      if (this.#queue.beginsWithRanges && this.#sessions.current.batches.some(({ parcel }) => parcel.ranges > 0))
+        return;
       const taken = this.#queue.take();
       if (taken === undefined) return;
-      this.#sendNew(this.#session, taken.parcel, taken.frame);
+      this.#sendNew(this.#sessions.current, taken.parcel, taken.frame);
     }
   }
 
@@ -200,6 +193,7 @@ export class WritePipeline implements BatchOwner {
     const result = new ResultReader(body);
     if (result.status === BATCH_STATUS.heldUp) {
       batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'a transaction over several shards holds some of the keys'));
+      if (!batch.left && batch.certainlyNotProposed && blame(batch, result)) this.#onHeldUp(batch, 0);
       return;
     }
     const commands = batch.parcel.calls.length;
@@ -221,7 +215,7 @@ export class WritePipeline implements BatchOwner {
 
   #onApplied(batch: WriteBatch, result: ResultReader): void {
     this.silence.end();
-    this.#forget(batch);
+    this.#sessions.forget(batch);
     if (result.status === BATCH_STATUS.forgotten) settleForgotten(batch, result, this.#parts.pending);
     else for (const call of settleApplied(batch, result, this.#parts.pending)) this.#again(batch, call);
     this.#served();
@@ -271,11 +265,17 @@ export class WritePipeline implements BatchOwner {
     else if (!error.retryable && !batch.maybeProposed && !isAboutReplica(error)) this.#refuse(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onHeldUp(batch, error.shard);
     else this.#pause(error);
+    // Nobody wants it, and others may wait for it as long as some shard is away.
+    const isStuck = error.code === 'ERAFT_KEY_LENT' || error.code === 'ERAFT_UNAVAILABLE';
+    if (isStuck && !batch.left && batch.certainlyNotProposed && !batch.isAwaited) {
+      this.#leaveSession(batch);
+      this.#parts.turn.touch();
+    }
   }
 
-  /** Later writes are not to wait behind it for a shard that they may not need. */
+  /** Later writes are not to wait behind it for keys that they may not need. */
   #onHeldUp(batch: WriteBatch, group: number): void {
-    this.#retire(batch.session);
+    this.#sessions.retire(batch.session);
     this.#pause(undefined);
     this.#owner.heldUpBy(group, batch.certainlyNotProposed ? this.#dissolveFrom(batch) : []);
   }
@@ -311,7 +311,7 @@ export class WritePipeline implements BatchOwner {
   #onSessionUnknown(batch: WriteBatch): void {
     const { session } = batch;
     session.dead = true;
-    this.#retire(session);
+    this.#sessions.retire(session);
     const certain = session.batches.find((other) => other.certainlyNotProposed);
     if (certain !== undefined) this.#leaveSession(certain);
     const expired = new EraftError(
@@ -320,7 +320,7 @@ export class WritePipeline implements BatchOwner {
     );
     for (const other of [...session.batches]) {
       if (other.outstanding) continue; // its own answer comes
-      this.#forget(other);
+      this.#sessions.forget(other);
       for (const call of other.parcel.calls) this.#parts.pending.reject(call, expired);
     }
     this.#parts.turn.touch();
@@ -333,21 +333,7 @@ export class WritePipeline implements BatchOwner {
   #leaveSession(from: WriteBatch): void {
     const { session } = from;
     for (const batch of session.cut(from)) this.#queue.putBack(batch.parcel);
-    this.#retire(session);
-  }
-
-  #retire(session: WriteSession): void {
-    if (this.#session === session) {
-      this.#session = undefined;
-      this.#retired.push(session);
-    }
-    if (session.batches.length === 0) this.#retired = this.#retired.filter((other) => other !== session);
-  }
-
-  #forget(batch: WriteBatch): void {
-    batch.session.remove(batch);
-    batch.left = true;
-    if (batch.session !== this.#session) this.#retire(batch.session);
+    this.#sessions.retire(session);
   }
 
   withdrawFromBatch(batch: WriteBatch, call: WriteCall): Outcome {
@@ -374,7 +360,7 @@ export class WritePipeline implements BatchOwner {
       this.#lane.leave(0);
       if (outcome === 'not-here') this.#owner.notHere(this, shard, this.#queue.dissolve());
       else if (outcome instanceof WriteSession) {
-        this.#session = outcome;
+        this.#sessions.current = outcome;
         this.#served();
       } else if (outcome !== 'lost') {
         this.#lastRefusal = outcome;

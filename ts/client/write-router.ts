@@ -37,7 +37,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   readonly #limits: WriteLimits;
   readonly #pipelines: Pipelines<WritePipeline>;
   readonly #lanes: WriteLanes;
-  /** `firstAwaited` of those pipelines that were asked in this turn, by group. */
+  /** `firstOpen` of those pipelines that were asked in this turn, by group. */
   readonly #firstPlain = new Map<number, number>();
   readonly #waiting: WaitingWrites;
   /** Their range is no longer what it was: later writes to it wait. */
@@ -83,7 +83,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
     const { deletion } = call.shape;
     if (deletion !== undefined) return this.#placeDeletion(call, deletion, isCrowded);
-    if (this.#shards.only === undefined && (commands.length > 1 || this.#lanes.isInUse))
+    if (this.#shards.only === undefined && (commands.length > 1 || this.#lanes.isInUse || call.isHeldUp))
       return this.#placeByKeys(call, commands, isCrowded);
     return this.#placeIn(this.#shards.of(commands[0]?.key ?? ''), call, commands, isCrowded);
   }
@@ -111,21 +111,20 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   /** It may be wide, or have to follow a write that is. */
   #placeByKeys(call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
     const [footprint, now] = [footprintOf(this.#shards, commands), this.#parts.turn.now()];
-    const way = this.#lanes.wayOf(footprint, commands[0]?.kind ?? 0, now);
+    const way = this.#lanes.wayOf(call, footprint, commands[0]?.kind ?? 0, now);
     if (way === 'plain') return this.#placeIn(footprint.home, call, commands, isCrowded);
     if (way === 'wait' || footprint.shards.some((shard) => this.#isBehindPlain(shard, call.order))) {
       this.#lanes.noteWaiting(footprint);
       return false;
     }
-    const lane = this.#lanes.pipelines.of(way);
-    lane.silence.admit(lane, now, isCrowded);
-    this.#lanes.put(lane, call, commands, footprint);
+    way.silence.admit(way, now, isCrowded);
+    this.#lanes.put(way, call, commands, footprint);
     return true;
   }
 
   #isBehindPlain(shard: Shard, order: number): boolean {
     const first =
-      this.#firstPlain.get(shard.group) ?? this.#pipelines.find(shard.group)?.firstAwaited ?? Number.POSITIVE_INFINITY;
+      this.#firstPlain.get(shard.group) ?? this.#pipelines.find(shard.group)?.firstOpen ?? Number.POSITIVE_INFINITY;
     this.#firstPlain.set(shard.group, first);
     return first < order || (this.#holdsBack && this.#isHeld(shard, order));
   }
@@ -156,7 +155,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     this.#lanes.sweep();
     this.#mayGoOn ||= this.#lanes.hasWaiting;
     if (this.#holdsBack || this.#mayGoOn) this.#sort();
-    this.#lanes.pipelines.flush(this.#canSend);
+    this.#lanes.flush(this.#canSend);
     this.#pipelines.flush(this.#canSend);
   }
 
@@ -224,7 +223,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   }
 
   get #all(): WritePipeline[] {
-    return [...this.#pipelines.all(), ...this.#lanes.pipelines.all()];
+    return [...this.#pipelines.all(), ...this.#lanes.all];
   }
 
   onUp(): void {

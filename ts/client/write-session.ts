@@ -54,6 +54,14 @@ export class WriteBatch implements Awaiting, WritePlace {
     return !this.outstanding && !this.maybeProposed;
   }
 
+  get isInDoubt(): boolean {
+    return !this.left;
+  }
+
+  get isAwaited(): boolean {
+    return this.parcel.calls.some((call) => !call.done);
+  }
+
   get lastRefusal(): EraftError | undefined {
     return this.#owner.lastRefusal;
   }
@@ -106,7 +114,7 @@ export class WriteSession implements SessionName {
 
   /** Somebody waits for a result of it. */
   get isAwaited(): boolean {
-    return this.batches.some(({ parcel }) => parcel.calls.some((call) => !call.done));
+    return this.batches.some((batch) => batch.isAwaited);
   }
 
   remove(batch: WriteBatch): void {
@@ -120,5 +128,43 @@ export class WriteSession implements SessionName {
     const cut = at < 0 ? [] : this.batches.splice(at);
     for (const batch of cut) batch.left = true;
     return cut;
+  }
+}
+
+/** Those of one pipeline. */
+export class WriteSessions {
+  /** It gets the new batches. */
+  current: WriteSession | undefined;
+  /** They get none, and have some that are still in doubt. */
+  retired: WriteSession[] = [];
+
+  get batches(): WriteBatch[] {
+    return [...this.retired, this.current].flatMap((session) => session?.batches ?? []);
+  }
+
+  get isEmpty(): boolean {
+    return this.retired.length === 0 && (this.current?.batches.length ?? 0) === 0;
+  }
+
+  get isAwaited(): boolean {
+    return this.current?.isAwaited === true || this.hasOldCalls;
+  }
+
+  get hasOldCalls(): boolean {
+    return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
+  }
+
+  retire(session: WriteSession): void {
+    if (this.current === session) {
+      this.current = undefined;
+      this.retired.push(session);
+    }
+    if (session.batches.length === 0) this.retired = this.retired.filter((other) => other !== session);
+  }
+
+  forget(batch: WriteBatch): void {
+    batch.session.remove(batch);
+    batch.left = true;
+    if (batch.session !== this.current) this.retire(batch.session);
   }
 }

@@ -1,5 +1,5 @@
 // The results of an answered batch, handed to the callers that still wait.
-import type { ResultReader } from '../proto/result-batch.js';
+import { COMMAND_STATUS, type ResultReader } from '../proto/result-batch.js';
 import type { PendingCalls } from './call.js';
 import { appliedWithoutResult, EntryLeftOut, skipConditions, type WriteCall } from './write-call.js';
 import type { WriteBatch } from './write-session.js';
@@ -81,4 +81,13 @@ export function settleForgotten(batch: WriteBatch, result: ResultReader, pending
       );
     }
   }
+}
+
+/** Marks the calls that have held their batch up. @returns whether that is news */
+export function blame({ parcel }: WriteBatch, result: ResultReader): boolean {
+  const guilty = parcel.calls.filter(
+    (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isHeldUp,
+  );
+  for (const call of guilty) call.isHeldUp = true;
+  return guilty.length > 0;
 }

@@ -1,4 +1,4 @@
-// Why shards were split, or are not, in words: for the command line and the page.
+// Why shards were split, or are not, and what they wait for, in words: for the command line and the page.
 import { amount, counted } from '../base/words.js';
 import type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 import type { ClusterStatus } from '../proto/status.js';
@@ -8,7 +8,7 @@ function over(by: keyof SplitLimits, limit: number): string {
 }
 
 export function originText({ from, by, limit }: ShardOrigin): string {
-  return `from ${from} by ${by}${by === 'hand' ? '' : ` (${over(by, limit)})`}`;
+  return `from ${from === 1 ? 'the whole store' : from} by ${by}${by === 'hand' ? '' : ` (${over(by, limit)})`}`;
 }
 
 export function limitsText({ size, load }: SplitLimits): string {
@@ -23,5 +23,14 @@ export function unsplitLines({ replicas, shards }: ClusterStatus): string[] {
     .map(
       ({ shard, by, limit, why }) =>
         `${shards ? `shard ${shard}` : 'the store'} is ${over(by, limit)}, and is not split: ${why}`,
+    );
+}
+
+export function stuckLines({ replicas }: ClusterStatus): string[] {
+  return replicas
+    .flatMap(({ stuckLoans = [] }) => stuckLoans)
+    .map(
+      ({ shard, home }) =>
+        `some keys of shard ${shard} cannot be used: they are in a transaction that only shard ${home} can end. Bring its nodes back, or give them room`,
     );
 }

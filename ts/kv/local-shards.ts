@@ -49,6 +49,13 @@ export class LocalShards {
     };
   }
 
+  /** For the status: of many, the first ones. */
+  get stuckLoans(): { shard: number; home: number }[] {
+    return [...this.all]
+      .flatMap(([shard, { loans }]) => loans.awaitedHomes.map((home) => ({ shard, home })))
+      .slice(0, 32);
+  }
+
   add(group: Group<Pending>): Shard {
     const shard = this.all.get(group.id) ?? new Shard(this.#context, this.shared, group);
     this.all.set(group.id, shard);

@@ -126,7 +126,8 @@ export class KvService implements HostService<Pending> {
       this.#router.askPeer(frame, from, to, deadlineMs);
     // Each replica of an engine needs the whole journal.
     this.#splitter = new Splitter(this.#context, kindOf(options.founders) === 'engine' ? new Map() : this.#shards.all);
-    this.#board = new StatusBoard(options, this.#splitter, askPeer);
+    const ofShards = () => ({ unsplit: this.#splitter.unsplit, stuckLoans: this.#shards.stuckLoans });
+    this.#board = new StatusBoard(options, ofShards, askPeer);
     this.#cuts = new CutDesk(this.#context, { ...options, shards: this.#shards, forwards: this.#forwards, askPeer });
     this.#bytes = new BackupBytes(this.#context, this.snapshots, this.#cuts.cutter);
     this.#backups = new Backups(this.#context, this.#bytes);

@@ -10,11 +10,12 @@ import type { Trouble } from '../transport/trouble.js';
 import type { Requester } from './requester.js';
 import type { KvServiceOptions } from './service.js';
 import { shardList, shardsHere } from './shard-list.js';
-import type { Splitter } from './splitting/splitter.js';
 import { type ClusterStatus, type PeerStatus, type ReplicaRole, type ReplicaStatus, unreachable } from './status.js';
 
 const PEEK_BYTES = 4 * 1024;
 const NOTHING = new Uint8Array(0);
+
+type OfShards = () => Pick<ReplicaStatus, 'unsplit' | 'stuckLoans'>;
 
 /** Passes a frame on to a replica; false: it cannot be reached. */
 export type Ask = (frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs: number) => boolean;
@@ -25,14 +26,14 @@ export class StatusBoard {
   more: () => object = () => ({});
   readonly #o: KvServiceOptions;
   readonly #ask: Ask;
-  readonly #splitter: Splitter;
+  readonly #ofShards: OfShards;
   #peeked = new Uint8Array(PEEK_BYTES);
   #failed = false;
   #down = false;
   #asking: { readonly by: number; readonly answer: Promise<ClusterStatus> } | null = null;
 
-  constructor(options: KvServiceOptions, splitter: Splitter, ask: Ask) {
-    this.#splitter = splitter;
+  constructor(options: KvServiceOptions, ofShards: OfShards, ask: Ask) {
+    this.#ofShards = ofShards;
     this.#o = options;
     this.#ask = ask;
   }
@@ -95,8 +96,13 @@ export class StatusBoard {
   /** As it stands in the status of the cluster. */
   measured(): ReplicaStatus {
     const vitals = this.#down ? undefined : this.#o.vitals?.read();
-    const unsplit = this.#down ? [] : this.#splitter.unsplit;
-    return { ...this.own(), ...(unsplit.length > 0 && { unsplit }), ...(vitals && { vitals }) };
+    const { unsplit = [], stuckLoans = [] } = this.#down ? {} : this.#ofShards();
+    return {
+      ...this.own(),
+      ...(unsplit.length > 0 && { unsplit }),
+      ...(stuckLoans.length > 0 && { stuckLoans }),
+      ...(vitals && { vitals }),
+    };
   }
 
   /** Whoever asks while the replicas are being asked gets the same answer, unless that may come too late. */

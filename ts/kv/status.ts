@@ -35,6 +35,8 @@ export interface ReplicaStatus {
   /** Of the first ones, those that have no leader here, or lag behind it. */
   readonly shardsBehind: number;
   readonly unsplit?: readonly Unsplit[];
+  /** Shards that it leads, some of whose keys have waited for seconds for a transaction in the shard `home`. */
+  readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
   readonly uid: string;
   readonly version: string;
   /** The highest feature level that it understands. */

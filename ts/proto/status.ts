@@ -66,6 +66,8 @@ export interface ReplicaStatus {
   readonly shardsBehind?: number;
   /** Shards that it leads, and that are not split although they are over a limit. Of many, the first ones. */
   readonly unsplit?: readonly Unsplit[];
+  /** Shards that it leads, some of whose keys have waited for seconds for a transaction in the shard `home`. */
+  readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
   /** Of eraft, and the highest feature level that it understands. */
   readonly version?: string;
   readonly featureLevelMax?: number;

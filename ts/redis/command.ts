@@ -22,6 +22,8 @@ export interface Command {
   readonly arity: number;
   /** Without one it asks nothing of the store, and answers at once. */
   readonly lane?: Lane;
+  /** For a key that it has not named. Later commands would pass it. */
+  readonly mayRunAgain?: boolean;
   readonly needs?: (words: Words) => readonly Need[];
   /** It gets a line in the audit. */
   readonly isAct?: true;

@@ -39,6 +39,7 @@ export function callOf(words: Words): Call {
 export function laneOf({ transaction, shared }: Session, { command }: Call, isAmongWrites: boolean): Lane | undefined {
   if (command?.lane === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
   if (transaction.isWatching || transaction.isMixed) return 'alone';
+  if (command.mayRunAgain && shared.store.hasMissedKeys) return 'alone';
   if (command === GET && isAmongWrites) return 'write';
   // A message comes behind the writes that it may tell of. Within one shard the log sees to that.
   if (command.lane === 'publish' && shared.store.parts.shards.only !== undefined) return 'write';

@@ -26,6 +26,7 @@ function evaluates(name: 'eval' | 'eval_ro', sourceOf: typeof recall): Command {
   return {
     arity: -3,
     lane: 'write',
+    mayRunAgain: true,
     needs: (words) => (keysOf(words).length === 0 ? [SOME_KEYS] : keysOf(words).map((key) => needOfKey('read', key))),
     logged: (session, words) => ({
       words: [word, sourceOf(session, wordAt(words, 1)), ...words.slice(2)],
@@ -43,6 +44,7 @@ export const SCRIPTS: Commands = {
   'script|load': {
     arity: 3,
     lane: 'write',
+    mayRunAgain: true,
     needs: () => [SOME_KEYS],
     logged(session, words) {
       remember(session, wordAt(words, 2));

@@ -85,11 +85,30 @@ export function isPossibleKey(key: Buffer): boolean {
 
 export class RedisStore extends LinkedKeyValue {
   readonly parts: ViewParts = LinkedKeyValue.partsOf(this);
+  /** Some script does not name its keys, and was run again. */
+  hasMissedKeys = false;
+  #reruns: Promise<unknown> = Promise.resolve();
 
   /** A write like any other: once, and in its place among those to its shard. */
   async run(request: Request): Promise<Result> {
-    const found: Buffer[] = [];
+    const result = await this.#runOnce(request, []);
+    const { missingKey } = result;
+    if (missingKey === undefined) return result;
+    this.hasMissedKeys = true;
+    // One after the other: a script that counts to find its keys would find new ones each time.
+    const { clock, timeoutMs } = this.parts;
+    const until = clock.now() + timeoutMs;
+    const again = this.#reruns.then(() => this.#runAgain(request, [missingKey], until));
+    this.#reruns = again.catch(() => undefined);
+    return await again;
+  }
+
+  async #runAgain(request: Request, found: Buffer[], until: number): Promise<Result> {
     while (found.length <= UNNAMED_KEYS_MAX) {
+      if (this.parts.clock.now() > until)
+        refuse(
+          'TRYAGAIN keys of other shards were not found in time; nothing was changed. Pass the keys of a script in KEYS',
+        );
       const result = await this.#runOnce(request, found);
       const { missingKey } = result;
       if (missingKey === undefined) return result;

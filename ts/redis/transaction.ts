@@ -152,7 +152,7 @@ export class Transaction {
 
 export const TRANSACTIONS: Commands = {
   multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
-  exec: { arity: 1, inMulti: 'runs', lane: 'write', run: ({ transaction }) => transaction.exec() },
+  exec: { arity: 1, inMulti: 'runs', lane: 'write', mayRunAgain: true, run: ({ transaction }) => transaction.exec() },
   discard: {
     arity: 1,
     inMulti: 'runs',

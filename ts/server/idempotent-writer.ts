@@ -161,7 +161,8 @@ export class IdempotentWriter implements Requester {
       try {
         const result = await this.#write(frame, key.group, leftMs);
         if (result.status !== BATCH_STATUS.notHere && result.status !== BATCH_STATUS.heldUp) return result;
-        if (flags !== 0) throw new EraftError('ERAFT_UNAVAILABLE', 'the keys cannot be had at the moment: call again');
+        if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.notHere))
+          throw new EraftError('ERAFT_UNAVAILABLE', 'the keys cannot be had at the moment: call again');
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
       }

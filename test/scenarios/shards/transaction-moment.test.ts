@@ -1,7 +1,10 @@
 // The record of its home is the moment of a transaction: nothing shows before a majority has it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { apart, HOME, noLoans, shardOf } from './apart.js';
+import { stuckLines } from '../../../ts/doctor/splits.js';
+import { COMMAND } from '../../../ts/proto/command-batch.js';
+import { apart, HOME, holdUp, noLoans, shardOf, step } from './apart.js';
+import type { ShardedStore } from './store.js';
 
 test('a home that cannot commit answers nothing, and its successor does the transaction once', async () => {
   await using store = await apart(5301);
@@ -13,4 +16,38 @@ test('a home that cannot commit answers nothing, and its successor does the tran
   await store.wait(call);
   for (const key of '17') assert.equal(await store.wait(store.text.get(key)), '1');
   await noLoans(store);
+});
+
+test('a transaction whose caller has given up does not overwrite what that caller writes next', async () => {
+  await using store = await apart(5302);
+  holdUp(store, [step(COMMAND.lend)], [300]);
+  const both = [...'17'].map((put) => ({ put, value: 'old' }));
+  await store.wait(
+    assert.rejects(store.text.transact(both, { signal: abortedAfter(store, 50) }), { outcome: 'unknown' }),
+  );
+  await store.wait(store.text.put('1', 'new'));
+  await store.pass(2_000);
+  assert.equal(await store.wait(store.text.get('1')), 'new');
+});
+
+function abortedAfter(store: ShardedStore, ms: number): AbortSignal {
+  const abort = new AbortController();
+  void store.later(ms).then(() => abort.abort());
+  return abort.signal;
+}
+
+test('a key that is lent to a home without a majority holds up only the calls that name it', async () => {
+  await using store = await apart(5303);
+  const kv = (await store.connect()).as('utf8', 'utf8');
+  holdUp(store, [step(COMMAND.return)], []);
+  await store.wait(store.text.transact([...'17'].map((put) => ({ put, value: 'a' }))));
+  await store.crash(...HOME.nodes);
+  const waiting = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);
+  for (let i = 0; i < 3; i++)
+    await store.wait(Promise.all([kv.put('0', '', { timeoutMs: 2_000 }), kv.get('3', { timeoutMs: 2_000 })]));
+  await store.pass(3_000);
+  assert.match(stuckLines(await store.wait(store.client.status())).join(), /^some keys of shard 2 cannot be used/);
+  await store.start(...HOME.nodes);
+  await store.wait(waiting);
+  assert.equal(await store.wait(kv.get('1')), 'abc');
 });

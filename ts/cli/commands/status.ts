@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander';
 import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
-import { limitsText, unsplitLines } from '../../doctor/splits.js';
+import { limitsText, stuckLines, unsplitLines } from '../../doctor/splits.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { GetOptions } from '../http-get.js';
@@ -47,7 +47,7 @@ function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[
 /** What an operator should do something about, a line each. */
 function remarks(status: ClusterStatus): string[] {
   const { replicas } = status;
-  const lines = [...levelRemark(status), ...voterRemarks(status), ...unsplitLines(status)];
+  const lines = [...levelRemark(status), ...voterRemarks(status), ...unsplitLines(status), ...stuckLines(status)];
   for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
     if (tls?.problem !== undefined) lines.push(`replica ${id} goes on with its old TLS files: ${tls.problem}`);
     if (tls?.optional) lines.push(`replica ${id}: TLS is optional, and ${tls.plainConnections} callers are without it`);
@@ -65,8 +65,8 @@ function remarks(status: ClusterStatus): string[] {
 }
 
 /** The shards of a node that is away go to others by themselves. Its vote does not. */
-function voterRemarks({ replicas, learners = [] }: ClusterStatus): string[] {
-  if (learners.length === 0) return [];
+function voterRemarks({ replicas, learners = [], shards = [] }: ClusterStatus): string[] {
+  if (learners.length === 0 || shards.some(({ leader }) => !leader)) return []; // then no node can leave
   const away = replicas.filter(({ id, reachable }) => !reachable && !learners.includes(id));
   return away.map(
     ({ id }) =>

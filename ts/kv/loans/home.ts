@@ -194,9 +194,15 @@ export class Home {
 
   /** By way of the log, which may have the answer to an earlier copy. */
   #giveUp(wide: Wide, shard: number): void {
-    this.#proposeWide(wide, () =>
-      this.#parts.context.reject(wide.pending, new EraftError('ERAFT_UNAVAILABLE', withoutKeysOf(shard), { shard })),
-    );
+    const { context, group, writes } = this.#parts;
+    const { frame, pending } = wide;
+    if (pending.abandoned()) return;
+    if (shard === group.id)
+      writes.take(frame, pending); // its answer tells which keys are lent
+    else
+      this.#proposeWide(wide, () =>
+        context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', withoutKeysOf(shard), { shard })),
+      );
   }
 
   #proposeWide({ frame, pending }: Wide, onHeldUp: () => void): void {

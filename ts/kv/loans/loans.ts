@@ -23,6 +23,8 @@ import { type Loan, settle } from './settle.js';
 const SWEEP_MS = 100;
 /** A loan that is older is settled by whoever sees it. */
 const OLD_MS = 400;
+/** And one that is older than this is worth an operator's look. */
+const STUCK_MS = 2_000;
 
 export class Loans {
   readonly #parts: LoanParts;
@@ -34,14 +36,21 @@ export class Loans {
   /** Runs while there are loans, or were a moment ago. */
   #timer: Timer | null = null;
   #usedAt = Number.NEGATIVE_INFINITY;
-  /** When each open loan is settled from here, by name; never, while that is under way. */
-  #due = new Map<string, number>();
+  /** By name, with when each is settled from here: never, while that is under way. */
+  #open = new Map<string, { readonly loan: Loan; readonly since: number; dueAt: number }>();
 
   constructor(parts: Omit<LoanParts, 'claims'>) {
     this.#parts = { ...parts, claims: new Claims() };
     this.#home = new Home(this.#parts);
     this.#owner = new Owner(this.#parts);
     this.#heldUp = new HeldUp(this.#parts);
+  }
+
+  /** Groups that do not give keys back. */
+  get awaitedHomes(): number[] {
+    const { context, group } = this.#parts;
+    const stuck = [...this.#open.values()].filter(({ since }) => context.clock.now() - since > STUCK_MS);
+    return [...new Set(stuck.map(({ loan }) => loan.home))].filter((home) => home !== group.id);
   }
 
   /** Any write frame, at the leader. It is valid only during the call. @throws ERAFT_BAD_REQUEST */
@@ -96,7 +105,7 @@ export class Loans {
   stop(): void {
     this.#timer?.cancel();
     this.#timer = null;
-    this.#due.clear();
+    this.#open.clear();
     this.#home.stop();
     this.#owner.stop();
     this.#heldUp.sweep(Number.POSITIVE_INFINITY);
@@ -117,24 +126,27 @@ export class Loans {
     const open = context.machine
       .loans(group.id)
       .map(({ name, home, first, last }) => ({ name: textOf(name), home, first: textOf(first), last: textOf(last) }));
-    this.#due = new Map(open.map(({ name }) => [name, this.#due.get(name) ?? now + graceMs]));
-    for (const loan of open)
-      if ((this.#due.get(loan.name) ?? now) <= now && !this.#home.isBack(loan.name)) this.#settle(loan);
+    // A split changes which keys a loan has here.
+    const seenOf = (loan: Loan) =>
+      Object.assign(this.#open.get(loan.name) ?? { since: now, dueAt: now + graceMs }, { loan });
+    this.#open = new Map(open.map((loan) => [loan.name, seenOf(loan)]));
+    for (const [name, seen] of this.#open) if (seen.dueAt <= now && !this.#home.isBack(name)) this.#settle(seen);
     this.#home.forget();
-    this.#owner.sweep(this.#due);
+    this.#owner.sweep(this.#open);
     this.#heldUp.sweep(now);
     if (open.length > 0 || !this.#home.isIdle || !this.#owner.isIdle || !this.#heldUp.isIdle) this.#usedAt = now;
     if (now - this.#usedAt < OLD_MS) this.#sweepSoon();
   }
 
-  #settle(loan: Loan): void {
+  #settle(seen: { readonly loan: Loan; dueAt: number }): void {
+    const { loan } = seen;
     const { context, group } = this.#parts;
     const isHome = loan.home === group.id;
     // A home waits for an owner that is away, instead of filling its log with releases.
     if (isHome && !context.isLed(context.host.atlas.shardOf(loan.first)?.group ?? 0)) return;
-    this.#due.set(loan.name, Number.POSITIVE_INFINITY);
+    seen.dueAt = Number.POSITIVE_INFINITY;
     settle(context, loan, (isBack) => {
-      this.#due.set(loan.name, context.clock.now() + (isBack ? OLD_MS : 0));
+      seen.dueAt = context.clock.now() + (isBack ? OLD_MS : 0);
       if (isBack && isHome) this.#home.onBack(loan); // an owner knows only of its own part
     });
   }

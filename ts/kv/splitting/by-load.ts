@@ -49,7 +49,7 @@ function verdictOf(earlier: readonly Span[], later: readonly Span[]): Verdict {
   const keys = earlier.flatMap(({ least, greatest }) => [least, greatest]).sort();
   const key = middleOf(keys.map((each) => ({ key: each, weight: 1 })));
   if (key === undefined)
-    return { why: 'most of the load is on one key. Spread it over several keys, or read it stale' };
+    return { why: 'most of the load is on one key. Spread it over several keys; if it is mostly read, read it stale' };
   const below = later.filter(({ greatest }) => greatest < key).length / later.length;
   const above = later.filter(({ least }) => least >= key).length / later.length;
   if (1 - below - above > CROSSING_MAX)

@@ -1244,9 +1244,9 @@ pub enum ResultBatchOffset {}
 /// the missing ones first), 3 a duplicate whose results are forgotten: acknowledged, or larger than
 /// LIMITS.sessionResultBytesMax, 4 the session belongs to somebody else: the secret is not that of its registration (nothing applied),
 /// 5 not here: another group has some of the keys (nothing applied, and the session's next sequence is still the same),
-/// 6 held up: some of the keys are lent to another group (the same; send it again).
+/// 6 held up: some of the keys are lent to another group (the same; send it again). Their commands have status 4.
 /// Command i of the batch has the revision first_revision + i; 0 with status 1, 2, 4 to 6 and acknowledged duplicates. `results`
-/// is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 6.
+/// is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 5.
 /// last_sequence: the session's last applied sequence after this batch; 0 without a session, and with status 1 and 4.
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,

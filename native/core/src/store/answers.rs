@@ -28,6 +28,7 @@ impl<'a> Burst<'a> {
         last_sequence: u64,
     ) {
         if self.context.mode.results {
+            let blame = (status == STATUS_HELD_UP).then(|| self.open.loans.blame(batch));
             result_batch(
                 out,
                 ResultHead {
@@ -36,7 +37,7 @@ impl<'a> Burst<'a> {
                     count: batch.count,
                     last_sequence,
                 },
-                &[],
+                blame.unwrap_or_default().results(),
                 &[],
             );
         }

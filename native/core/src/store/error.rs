@@ -27,7 +27,9 @@ pub enum StoreError {
     #[error("the keys are in another shard now")]
     NotHere,
     /// Another group has borrowed some of the keys.
-    #[error("a transaction over several shards holds some of the keys")]
+    #[error(
+        "a transaction over several shards holds some of the keys. If that lasts, eraft status says which shard it waits for"
+    )]
     Lent,
     /// The pinned view does not exist any more, or never did.
     #[error("the pinned view is gone")]

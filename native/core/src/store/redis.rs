@@ -22,7 +22,7 @@ const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const ELSEWHERE: Fault = Fault::Abort(
-    "CROSSSLOT a script or transaction lists the keys of one shard alone; nothing was changed. List them before it, with KEYS or SCAN",
+    "CROSSSLOT KEYS, DBSIZE and the like can look at only one shard within a script or transaction, and these keys are in several; nothing was changed. List them before it, with KEYS or SCAN",
 );
 
 const FORBIDDEN: Fault = Fault::Abort(
@@ -246,6 +246,8 @@ impl Keys for BurstKeys<'_, '_> {
         let end = last.map_or(Vec::new(), |at| [&prefix[..at], &[prefix[at] + 1]].concat());
         let scope = &self.burst.context.place.scope;
         if scope.system || !scope.covers(prefix, &end) {
+            let is_elsewhere = (1..=KEY_BYTES_MAX).contains(&prefix.len()) && !scope.serves(prefix);
+            self.missing = is_elsewhere.then(|| prefix.to_vec()); // it is run again in that shard
             return Err(ELSEWHERE);
         }
         if self.burst.open.loans.may_change_in(prefix, &end, u64::MAX) {

@@ -9,11 +9,14 @@ use super::Loans;
 use super::parcel::{Item, State, items};
 use crate::command::{BatchView, Command, Commands, flag, kind};
 use crate::store::burst::Burst;
-use crate::store::rows::{Outcome, TOO_MUCH_WORK};
+use crate::store::rows::{OVER_LIMIT, Outcome, Rows, TOO_MUCH_WORK};
 use crate::store::{Scope, StoreError};
 
 /// Each append of a byte changes a whole value. Of a command that changes more than this, the last write of each key is kept.
 const CHANGES_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// No more is fetched at once (ts/kv/loans/attempt.ts). A command that has it all, and needs more, would try again in vain.
+const ENTRIES_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl Loans {
     /// Does the batch name a key that is elsewhere at the moment: lent, or not borrowed?
@@ -26,18 +29,41 @@ impl Loans {
         if !batch.wide && !self.has_lent() {
             return false;
         }
-        batch.commands().any(
-            |Command {
-                 kind, key, value, ..
-             }| match kind {
-                kind::DELETE_RANGE => self.may_change_in(key, value, u64::MAX),
-                kind::JOURNAL => self.may_change_in(key, &[key, &[u8::MAX]].concat(), u64::MAX),
-                kind::EXPIRE | kind::KEEP | kind::LEND..=kind::FORGET => false,
-                _ if key.is_empty() => false,
-                _ if scope.serves(key) => self.is_lent(key),
-                _ => self.guest(key, term).is_none(),
-            },
-        )
+        let is_missing = |key: &[u8]| {
+            batch.wide && !key.is_empty() && !scope.serves(key) && self.guest(key, term).is_none()
+        };
+        batch
+            .commands()
+            .any(|command| is_missing(command.key) || self.are_met_by(&command))
+    }
+
+    fn are_met_by(
+        &self,
+        &Command {
+            kind, key, value, ..
+        }: &Command<'_>,
+    ) -> bool {
+        match kind {
+            kind::DELETE_RANGE => self.may_change_in(key, value, u64::MAX),
+            kind::JOURNAL => self.may_change_in(key, &[key, &[u8::MAX]].concat(), u64::MAX),
+            kind::EXPIRE | kind::KEEP | kind::LEND..=kind::FORGET => false,
+            _ => self.is_lent(key),
+        }
+    }
+
+    /// Results that tell which commands have met a lent key: their sender can let the others go on.
+    pub(in crate::store) fn blame(&self, batch: &BatchView<'_>) -> Rows {
+        let (mut rows, mut commands) = (Rows::default(), batch.commands());
+        rows.begin_batch(true, false, batch.headers());
+        while let Some(command) = commands.next() {
+            let whole =
+                std::iter::once(command).chain(commands.by_ref().take(command.parts.into()));
+            rows.outcome(match whole.filter(|part| self.are_met_by(part)).count() {
+                0 => Outcome::DONE,
+                _ => Outcome::refused(TOO_MUCH_WORK),
+            });
+        }
+        rows
     }
 }
 
@@ -51,8 +77,17 @@ impl Burst<'_> {
     ) -> Result<(), StoreError> {
         let mark = self.open.mark_keys();
         self.guests_from = self.open.overlay.writes().len();
-        let mut named = std::iter::once(*command).chain(parts.clone().take(command.parts.into()));
-        let refusal = named.find_map(|part| self.lay_out(&part));
+        let named = std::iter::once(*command).chain(parts.clone().take(command.parts.into()));
+        let before = self.open.overlay.held_bytes();
+        let refusal = named.filter_map(|part| self.lay_out(&part)).last();
+        let is_too_much = self.open.overlay.held_bytes() - before >= ENTRIES_BYTES_MAX;
+        let refusal = refusal.map(|refused| {
+            if is_too_much {
+                Outcome::refused(OVER_LIMIT)
+            } else {
+                refused
+            }
+        });
         let from = self.open.overlay.writes().len();
         match refusal {
             None => self.command(command, parts, revision)?,
