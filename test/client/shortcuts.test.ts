@@ -7,6 +7,7 @@ import type { Dial } from '../../ts/client/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf } from '../../ts/proto/frame.js';
+import { ReadScratch } from '../../ts/proto/read-batch.js';
 import { welcomeOf } from './fake-replica.js';
 import { VirtualClock } from './virtual-clock.js';
 
@@ -47,7 +48,7 @@ async function connected() {
   link.open({ up: NOTHING, down: NOTHING, ended: NOTHING, frame, lost: (requests) => void lost.push(...requests) });
   await clock.pass(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
-    link.send(frameOf(kind, group, request, 0, NO_BYTES));
+    link.send(frameOf(kind, group, request, 0, frameBody(new ReadScratch().frame(0, 0, 0))));
     return sent.splice(0);
   };
   const answer = (node: number, bytes: Uint8Array): void => sockets.get(node)?.message(bytes, true);
