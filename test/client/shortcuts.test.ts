@@ -6,7 +6,7 @@ import { ClusterLink } from '../../ts/client/cluster-link.js';
 import type { Dial } from '../../ts/client/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/control-frames.js';
-import { FRAME, frameOf } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, frameOf } from '../../ts/proto/frame.js';
 import { ReadScratch } from '../../ts/proto/read-batch.js';
 import { welcomeOf } from './fake-replica.js';
 import { VirtualClock } from './virtual-clock.js';
