@@ -1,0 +1,21 @@
+// The bench of transactions from beginning to end, with few callers and shards: each figure must come out.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import type { Row } from '../../bench/shards/goals.js';
+import { main } from '../../bench/transactions/main.js';
+import { withFolder } from '../embed/folder.js';
+
+test('every figure comes out', () =>
+  withFolder(async (folder) => {
+    const file = join(folder, 'figures.json');
+    assert.equal(await main(['--callers', '8', '--shards', '3', '--rate', '200', '--rounds', '1', '--json', file]), 0);
+    const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: Row[]; lines: string[] };
+    assert.deepEqual(
+      rows.map(({ part }) => part),
+      ['throughput', 'latency', 'getMany', 'cut'],
+    );
+    for (const { what, value } of rows) assert.ok(value > 0, `${what}: ${value}`);
+    assert.match(lines.join(), /10 accounts.*\d×/);
+  }));
