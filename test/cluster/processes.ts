@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Client } from '../../ts/client.js';
+import { Client, type ClientOptions } from '../../ts/client.js';
 import type { ReplicaStatus } from '../../ts/kv/status.js';
 import { freePort } from './ports.js';
 import { LinkProxy } from './proxy.js';
@@ -221,8 +221,8 @@ export class ProcessCluster {
     else rmSync(path, { force: true });
   }
 
-  async client(endpoints = this.endpoints): Promise<Client> {
-    const client = await Client.connect(endpoints);
+  async client(endpoints = this.endpoints, options: ClientOptions = {}): Promise<Client> {
+    const client = await Client.connect(endpoints, options);
     this.#clients.push(client);
     return client;
   }
