@@ -101,8 +101,8 @@ export class Callers {
    * @throws Finding (rejects) when one waits in vain
    */
   async readAll(isServed: (key: string) => boolean): Promise<void> {
-    const { workload, options } = this.#o;
-    const tasks = options.placeEveryMs > 0 ? workload.readEach(isServed) : [workload.readAll()];
+    const { workload } = this.#o;
+    const tasks = workload.keys.every(isServed) ? [workload.readAll()] : workload.readEach(isServed);
     for (const task of tasks) await this.#readBy(task);
   }
 

@@ -12,6 +12,7 @@ interface RangeWords {
 }
 
 interface ReadWords {
+  readonly snapshot?: boolean;
   readonly stale?: boolean;
   readonly minRevision?: number;
 }

@@ -3,6 +3,7 @@ import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
 import { entriesOf } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
 import type { Change, Condition, Input, Output, Seen } from './linearizability/history.js';
+import { isOfWorkload } from './workload.js';
 
 /** null: HTTP has no such request. */
 export function requestOf(input: Input): HttpRequest | null {
@@ -11,8 +12,9 @@ export function requestOf(input: Input): HttpRequest | null {
       if (isBackup(input)) return ask('GET', '/v1/snapshot', {});
       return input.keys.length === 1 ? ask('GET', pathOf(input.keys[0] ?? ''), modeOf(input)) : null;
     case 'scan': {
-      const { first, end, limit, reverse } = input;
-      return ask('GET', '/v1/scan', { gte: first, lt: end, limit, reverse: reverse === true ? 'true' : undefined });
+      const { first, end, limit } = input;
+      const [reverse, snapshot] = [input.reverse, input.snapshot].map((is) => (is === true ? 'true' : undefined));
+      return ask('GET', '/v1/scan', { gte: first, lt: end, limit, reverse, snapshot });
     }
     case 'put':
       return ask('PUT', pathOf(input.key), {}, input.value);
@@ -84,7 +86,7 @@ export function outputOf(input: Input, { status, headers, body }: HttpResponse):
     return { entries: [{ value: body.toString(), revision: Number(headers.ETag?.slice(1, -1)) }] };
   if (input.op === 'scan' && status === 200) {
     const lines = body.toString().split('\n').slice(0, -1);
-    return { entries: lines.map((line) => JSON.parse(line) as Seen) };
+    return { entries: lines.map((line) => JSON.parse(line) as Seen).filter(isOfWorkload) };
   }
   const told = JSON.parse(body.toString()) as Told & Output;
   if (told.code === 'CONDITION_FAILED')

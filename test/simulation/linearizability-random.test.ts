@@ -14,6 +14,8 @@ import {
   type Output,
   type Seen,
 } from './linearizability/index.js';
+import { checkShardedHistory } from './linearizability/shards.js';
+import { keysOf } from './linearizability/tasks.js';
 
 type Random = () => number;
 
@@ -27,6 +29,8 @@ interface Shape {
   readonly operations: number;
   /** How many writes have an unknown outcome. Default 0.2. */
   readonly doubt?: number;
+  /** Each key counts its own revisions. */
+  readonly isSharded?: boolean;
 }
 
 function pick<T>(random: Random, list: readonly T[]): T {
@@ -75,10 +79,12 @@ function rightHistory(random: Random, shape: Shape): Operation[] {
     return { input, client: i, call, end, outcome, happens, at };
   });
   let store: Store = new Map();
-  let revision = 0;
+  const counts = new Map<string, number>();
   const outputs = new Map<object, Output>();
   for (const draft of drafts.filter((each) => each.happens).sort((a, b) => a.at - b.at)) {
-    revision += random() < 0.2 ? 2 : 1;
+    const counters = shape.isSharded === true ? keysOf(draft.input) : [''];
+    const revision = Math.max(0, ...counters.map((key) => counts.get(key) ?? 0)) + (random() < 0.2 ? 2 : 1);
+    for (const key of counters) counts.set(key, revision);
     const { output, store: after } = execute(store, draft.input, revision);
     store = after;
     outputs.set(draft, output);
@@ -188,3 +194,19 @@ for (const [name, shape] of Object.entries(SHAPES)) {
     assert.ok(counts.legal > ROUNDS / 20 && counts.illegal > ROUNDS / 20, JSON.stringify(counts));
   });
 }
+
+test(`over several shards, right histories are legal, and the search leaves out no order; ERAFT_SEED=${seed}`, () => {
+  const random = seededRandom(seed);
+  const kinds = ['get', 'get', 'put', 'append', 'increment', 'delete', 'transact', 'transact'] as const;
+  const story = (history: readonly Operation[]): string => history.map(describe).join('\n');
+  for (let round = 0; round < 2 * ROUNDS; round++) {
+    const shape = { keys: ['k', 'l', 'm'], kinds, unique: random() < 0.7, doubt: random() / 2, isSharded: true };
+    const right = rightHistory(random, { ...shape, byRevision: true, operations: 16 });
+    assert.ok(checkShardedHistory(right).ok, story(right));
+    const told = changed(random, rightHistory(random, { ...shape, operations: 7 }));
+    const blind = withoutRevisions(told);
+    const expected = isLinearizable(blind);
+    assert.equal(checkShardedHistory(blind).ok, expected, story(blind));
+    assert.ok(expected || !checkShardedHistory(told).ok, story(told));
+  }
+});

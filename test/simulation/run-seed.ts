@@ -1,6 +1,7 @@
 // One run from beginning to verdict, and what is told of it.
-import { byKey } from './linearizability/by-key.js';
-import { checkHistory, describe, type History } from './linearizability/index.js';
+
+import { checkHistory, describe } from './linearizability/index.js';
+import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, type RunOptions, settingsOf } from './options.js';
 import { type Chapter, type Outcome, Simulation } from './simulation.js';
 
@@ -68,18 +69,9 @@ function judge({ finding, chapters }: Outcome): Verdict {
 }
 
 function judgeHistory({ history, settled, isSharded }: Chapter): Verdict {
-  if (!isSharded) return judgePart(history, settled);
-  const known = byKey(settled);
-  for (const [key, part] of byKey(history)) {
-    const verdict = judgePart(part, known.get(key) ?? []);
-    if (verdict.finding !== null) return verdict;
-  }
-  return { finding: null, details: '' };
-}
-
-function judgePart(history: History, settled: History): Verdict {
-  if (checkHistory(settled).ok) return { finding: null, details: '' };
-  const verdict = checkHistory(history);
+  const check = isSharded ? checkShardedHistory : checkHistory;
+  if (check(settled).ok) return { finding: null, details: '' };
+  const verdict = check(history);
   if (verdict.ok) return { finding: null, details: '' };
   const around = verdict.around.map((operation) => `  ${describe(operation)}`).join('\n');
   return { finding: `Linearizability: ${verdict.finding}`, details: around };

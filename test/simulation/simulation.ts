@@ -59,7 +59,7 @@ export interface Outcome {
 /** What clients asked of one cluster, and heard. */
 export interface Chapter {
   readonly history: History;
-  /** Over several shards: each key by itself. */
+  /** Over several shards: revisions rise for each key alone. */
   readonly isSharded: boolean;
   /** The same, with what the log tells of writes that nobody was told of. */
   readonly settled: History;

@@ -1,8 +1,9 @@
 // What clients ask of the cluster: operations of every kind on few keys, each written value unlike any other.
 import type { EraftError } from '../../ts/base/errors.js';
-import type { KeyValue, Operation } from '../../ts/client/key-value.js';
+import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { Change, Condition, HistoryRecorder, Input, Output, Seen } from './linearizability/history.js';
+import { writtenBy } from './linearizability/tasks.js';
 
 export type Store = KeyValue<string, string>;
 
@@ -32,11 +33,22 @@ export interface WorkloadOptions {
 const SCAN_LIMIT = 4;
 /** Share of the reads that ask for everything. */
 const ALL = 0.02;
+/** With shards: share of the calls that are made to span them, besides those that happen to. */
+const WIDE = 0.25;
+
+/** Keys with a tilde lie between those of the workload, and belong to others. */
+export function isOfWorkload({ key }: Seen): boolean {
+  return key?.includes('~') !== true;
+}
 
 export class Workload {
   readonly #options: WorkloadOptions;
   readonly #chance: Chance;
   #made = 0;
+  /** The transaction that was answered last. */
+  #latest: { readonly keys: readonly string[]; readonly revision: number } | null = null;
+  /** Conditions that held when keys were last read together. */
+  #read: readonly Condition[] = [];
 
   constructor(options: WorkloadOptions, chance: Chance) {
     this.#options = options;
@@ -50,7 +62,9 @@ export class Workload {
 
   next(memory: Memory, readsOnly = false): Task {
     const c = this.#chance;
+    const isWide = this.#hasShards && c.chance(WIDE);
     if (c.chance(this.#options.reads) || readsOnly) {
+      if (isWide) return this.#wideRead();
       if (c.chance(ALL)) return this.readAll();
       return c.pick([
         () => this.#get(1, memory),
@@ -59,11 +73,16 @@ export class Workload {
         () => this.#scan(),
       ])();
     }
+    if (isWide) return this.#transact(c.chance(0.3) ? this.#read : [], 2);
     const put = () => this.#put();
     const append = () => this.#append();
     const increment = () => this.#increment();
     const swap = () => this.#swap();
-    const rare = c.pick([() => this.#delete(), () => this.#deleteRange(), () => this.#transact()]);
+    const rare = c.pick([
+      () => this.#delete(),
+      () => this.#deleteRange(),
+      () => this.#transact(c.chance(0.5) ? [this.#condition(this.#anyKey())] : [], 1),
+    ]);
     return c.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
   }
 
@@ -75,6 +94,31 @@ export class Workload {
   /** What each of these keys is. */
   readEach(isAsked: (key: string) => boolean): Task[] {
     return this.keys.filter(isAsked).map((key) => get([key], {}));
+  }
+
+  get #hasShards(): boolean {
+    return (this.#options.placeEveryMs ?? 0) > 0;
+  }
+
+  /** Often of what a transaction has just written: its keys may still be on their way back. */
+  #wideRead(): Task {
+    const c = this.#chance;
+    if (c.chance(0.1))
+      return scan({ first: this.#key('l'), end: 'r~', reverse: c.chance(0.3), snapshot: true, pageBytes: 1_024 });
+    if (this.#latest !== null && c.chance(0.4)) {
+      const { keys, revision } = this.#latest;
+      return c.chance(0.5) ? get(keys, {}) : get([c.pick(keys)], { stale: true, minRevision: revision });
+    }
+    const keys = c.shuffled(this.keys).slice(0, 2 + c.below(5));
+    const { input, call } = get(keys, {});
+    return {
+      input,
+      call: async (store) => {
+        const output = await call(store);
+        this.#read = keys.slice(0, 2).map((key, i) => ({ key, revision: output.entries?.[i]?.revision ?? 0 }));
+        return output;
+      },
+    };
   }
 
   #key(letter: string): string {
@@ -102,18 +146,7 @@ export class Workload {
   }
 
   #scan(): Task {
-    const { first, end, limit } = this.#range();
-    const reverse = this.#chance.chance(0.3);
-    const snapshot = this.#chance.chance(0.3);
-    return {
-      input: { op: 'scan', first, end, limit, reverse },
-      call: async (store) => {
-        const entries: Seen[] = [];
-        for await (const { key, value, revision } of store.scan({ gte: first, lt: end, limit, reverse, snapshot }))
-          entries.push({ key, value, revision });
-        return { entries };
-      },
-    };
+    return scan({ ...this.#range(), reverse: this.#chance.chance(0.3), snapshot: this.#chance.chance(0.3) });
   }
 
   #range(): { first: string; end: string; limit: number } {
@@ -153,7 +186,7 @@ export class Workload {
 
   #deleteRange(): Task {
     const { first, end, limit: most } = this.#range();
-    const limit = (this.#options.placeEveryMs ?? 0) > 0 ? undefined : most;
+    const limit = this.#hasShards ? undefined : most;
     return {
       input: { op: 'deleteRange', first, end, limit },
       call: (store) =>
@@ -177,12 +210,16 @@ export class Workload {
     };
   }
 
-  #transact(): Task {
-    const when = this.#chance.chance(0.5) ? [this.#condition(this.#anyKey())] : [];
-    const changes: Change[] = Array.from({ length: 1 + this.#chance.below(3) }, () => this.#change());
+  #transact(when: readonly Condition[], changesMin: number): Task {
+    const changes: Change[] = Array.from({ length: changesMin + this.#chance.below(3) }, () => this.#change());
+    const input = { op: 'transact', when, changes } as const;
     return {
-      input: { op: 'transact', when, changes },
-      call: async (store) => decided(await store.transact(changes as Operation[], { when })),
+      input,
+      call: async (store) => {
+        const decision = await store.transact(changes as Operation[], { when });
+        if (decision.ok) this.#latest = { keys: [...writtenBy(input)], revision: decision.revision };
+        return decided(decision);
+      },
     };
   }
 
@@ -210,6 +247,25 @@ function get(keys: readonly string[], mode: { stale?: boolean; minRevision?: num
     call: async (store) => ({
       entries: (await store.getMany(keys, { consistency, minRevision })).map((entry) => seen(entry)),
     }),
+  };
+}
+
+function scan(
+  asked: { first: string; end: string } & Pick<ScanOptions, 'limit' | 'reverse' | 'snapshot' | 'pageBytes'>,
+): Task {
+  const { first, end, ...how } = asked;
+  return {
+    input: { op: 'scan', ...asked },
+    call: async (store) => {
+      const entries: Seen[] = [];
+      for await (const { key, value, revision } of store.scan({
+        gte: first,
+        lt: end,
+        ...how,
+      }))
+        entries.push({ key, value, revision });
+      return { entries: entries.filter(isOfWorkload) };
+    },
   };
 }
 

@@ -1,4 +1,6 @@
 // What is done to leaders as such: most of what a protocol can get wrong, it gets wrong when one follows another.
+import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
+import type { RaftNode } from '../../../ts/raft/index.js';
 import type { Replica } from '../replica.js';
 import { cutWays, mendWays, others, splitClients, type Way } from './network.js';
 import { type Fault, type Stage, span } from './stage.js';
@@ -12,12 +14,23 @@ function bothWays(stage: Stage, id: number): Way[] {
   return others(stage, id).flatMap((other) => [[id, other] as const, [other, id] as const]);
 }
 
+/** The first group, or any shard. */
+function someGroup({ replicas, chance }: Stage): number {
+  const groups = new Set(replicas.flatMap(({ host }) => host?.groups.map(({ id }) => id) ?? []));
+  return groups.size > 1 ? chance.pick([...groups]) : DEFAULT_GROUP;
+}
+
+function raftOf(replica: Replica | null, group: number): RaftNode | null {
+  return replica?.holdings.find(group)?.raft ?? null;
+}
+
 /** Who leads the newest term, followed by others or not. */
-function newestLeader(stage: Stage): Replica | null {
+function newestLeader(stage: Stage, group: number): Replica | null {
   let newest: Replica | null = null;
   for (const replica of stage.replicas) {
-    if (!replica.running || replica.raft?.role !== 'leader') continue;
-    if ((newest?.raft?.term ?? 0) < replica.raft.term) newest = replica;
+    const raft = raftOf(replica, group);
+    if (!replica.running || raft?.role !== 'leader') continue;
+    if ((raftOf(newest, group)?.term ?? 0) < raft.term) newest = replica;
   }
   return newest;
 }
@@ -27,15 +40,17 @@ function newestLeader(stage: Stage): Replica | null {
  * next one goes: each has entries that nobody else has, and logs part and meet again (Raft's figure 8).
  */
 export const overthrow: Fault = (stage) => {
-  const first = newestLeader(stage);
+  const group = someGroup(stage);
+  const first = newestLeader(stage, group);
   if (first === null || stage.replicas.length < 2) return null;
   const { chance, options } = stage;
   const rounds = 2 + chance.below(ROUNDS_MAX - 1);
-  next(stage, { rounds, until: deadline(stage), after: 0, mend: () => undefined });
-  return `${rounds} leaders are overthrown, ${first.id} first (elections take ${options.electionTimeoutMs} ms)`;
+  next(stage, { group, rounds, until: deadline(stage), after: 0, mend: () => undefined });
+  return `${rounds} leaders of group ${group} are overthrown, ${first.id} first (elections take ${options.electionTimeoutMs} ms)`;
 };
 
 interface Revolution {
+  readonly group: number;
   readonly rounds: number;
   /** How long the next leader is waited for; ms of virtual time. */
   readonly until: number;
@@ -47,9 +62,9 @@ interface Revolution {
 
 function next(stage: Stage, revolution: Revolution): void {
   const { chance, options } = stage;
-  const { rounds, until, after, mend } = revolution;
-  const leader = newestLeader(stage);
-  const term = leader?.raft?.term ?? 0;
+  const { group, rounds, until, after, mend } = revolution;
+  const leader = newestLeader(stage, group);
+  const term = raftOf(leader, group)?.term ?? 0;
   if (rounds === 0 || stage.now() > until) mend();
   else if (leader === null || term <= after) {
     // Looked for so often that one can be met before anybody has heard of it.
@@ -60,7 +75,7 @@ function next(stage: Stage, revolution: Revolution): void {
   }
 }
 
-function depose(stage: Stage, leader: Replica, term: number, { rounds, mend }: Revolution): void {
+function depose(stage: Stage, leader: Replica, term: number, { group, rounds, mend }: Revolution): void {
   const { chance } = stage;
   const ways = bothWays(stage, leader.id);
   mend();
@@ -72,7 +87,7 @@ function depose(stage: Stage, leader: Replica, term: number, { rounds, mend }: R
     clients();
     if (chance.chance(0.5)) slow(stage, leader);
   };
-  next(stage, { rounds: rounds - 1, until: deadline(stage), after: term, mend: back });
+  next(stage, { group, rounds: rounds - 1, until: deadline(stage), after: term, mend: back });
 }
 
 function deadline(stage: Stage): number {
@@ -89,7 +104,7 @@ function slow(stage: Stage, replica: Replica): void {
 
 /** What is told to the leader arrives late, perhaps after others have elected another one; then nobody hears it any more. */
 export const strand: Fault = (stage) => {
-  const leader = newestLeader(stage);
+  const leader = newestLeader(stage, someGroup(stage));
   if (leader === null || stage.replicas.length < 2) return null;
   const { chance, options } = stage;
   const rest = others(stage, leader.id);
@@ -109,7 +124,7 @@ export const strand: Fault = (stage) => {
 
 /** A leader has another one lead, as if it were to be stopped; now and then it fails, or is cut off, in the middle of that. */
 export const handOver: Fault = (stage) => {
-  const leader = newestLeader(stage);
+  const leader = newestLeader(stage, DEFAULT_GROUP);
   if (leader?.raft?.handOver() !== true) return null;
   const to = leader.raft.successor;
   leader.host?.wake();

@@ -3,14 +3,25 @@
 // Claim:   if the store is linearizable for each key, each of these parts is a linearizable history of one store.
 // Why:     what an operation did to a key, and saw of it, happened at one moment of its call. What it did to others is left out, and so is
 //          what only all of them together tell: that takes demands away and adds none.
-// Not:     revisions of different shards say nothing of each other, so `minRevision` is left out, too.
+// And:     revisions of different keys say nothing of each other. So `minRevision` demands only those writes of the key up to it that
+//          were answered before the call.
 import type { Change, History, Input, Operation, Output, Seen } from './history.js';
-import { keyOfChange, keysOf } from './tasks.js';
+import { keyOfChange, keysOf, outputOf } from './tasks.js';
 
 /** The part of each key that is named anywhere. */
 export function byKey(history: History): ReadonlyMap<string, History> {
   const keys = new Set(history.flatMap(({ input, outcome }) => [...keysOf(input), ...shownIn(outcome)]));
-  return new Map([...keys].map((key) => [key, history.flatMap((operation) => partOf(operation, key) ?? [])]));
+  return new Map(
+    [...keys].map((key) => [key, history.flatMap((operation) => partOf(operation, key) ?? []).map(withOwnMinimum)]),
+  );
+}
+
+function withOwnMinimum(operation: Operation, _: number, part: History): Operation {
+  const { input, call } = operation;
+  if (input.op !== 'get' || !input.minRevision) return operation;
+  const asked = input.minRevision;
+  const told = part.map((other) => (other.return < call ? (outputOf(other)?.revision ?? 0) : 0));
+  return { ...operation, input: { ...input, minRevision: Math.max(0, ...told.filter((each) => each <= asked)) } };
 }
 
 function shownIn(outcome: Operation['outcome']): readonly string[] {
@@ -19,14 +30,14 @@ function shownIn(outcome: Operation['outcome']): readonly string[] {
 }
 
 /** null: it says nothing of the key. */
-function partOf(operation: Operation, key: string): Operation | null {
+export function partOf(operation: Operation, key: string): Operation | null {
   const { input, outcome } = operation;
   const output = typeof outcome === 'object' ? outcome : null;
   switch (input.op) {
     case 'get': {
       const at = input.keys.indexOf(key);
       if (at < 0 || output === null) return null;
-      return read(operation, key, output.entries?.[at] ?? null, input.stale);
+      return { ...read(operation, key, output.entries?.[at] ?? null), input: { ...input, keys: [key] } };
     }
     case 'scan':
       return output === null ? null : scanned(operation, input, output, key);
@@ -39,8 +50,8 @@ function partOf(operation: Operation, key: string): Operation | null {
   }
 }
 
-function read(operation: Operation, key: string, seen: Seen | null, stale = false): Operation {
-  return { ...operation, input: { op: 'get', keys: [key], stale }, outcome: { entries: [seen] } };
+function read(operation: Operation, key: string, seen: Seen | null): Operation {
+  return { ...operation, input: { op: 'get', keys: [key] }, outcome: { entries: [seen] } };
 }
 
 /** What is not shown is absent, as far as the answer goes. */

@@ -46,3 +46,10 @@ export function useOf(write: Footprint, next: Footprint): 'nothing' | 'covered' 
   }
   return 'nothing';
 }
+
+/** Does it matter which of the two comes first? */
+export function conflict(a: Footprint, b: Footprint): boolean {
+  for (const key of a.writes) if (b.looks.has(key) || b.writes.has(key)) return true;
+  for (const key of b.writes) if (a.looks.has(key)) return true;
+  return false;
+}

@@ -37,7 +37,7 @@ interface ReadMode {
 /** Keys and values are text. `get` is get, getEntry, has and getMany; `transact` with one condition is compareAndSwap. */
 export type Input =
   | ({ readonly op: 'get'; readonly keys: readonly string[] } & ReadMode)
-  | ({ readonly op: 'scan' } & Range & ReadMode)
+  | ({ readonly op: 'scan'; readonly snapshot?: boolean | undefined } & Range & ReadMode)
   | { readonly op: 'put'; readonly key: string; readonly value: string }
   | { readonly op: 'append'; readonly key: string; readonly value: string }
   | { readonly op: 'increment'; readonly key: string; readonly by: number }

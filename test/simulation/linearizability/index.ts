@@ -4,13 +4,14 @@
 // Out:  a verdict. Legal with the work that it took; else one line that says what is wrong, and the operations around it.
 // How:  revisions are checked first, in one pass (revisions.ts). Then the history is divided into parts that share no key
 //       (partition.ts), unknown writes are settled where that is certain (unknown.ts), and an order is searched for each
-//       part (search.ts) by the meaning of the operations (model.ts).
+//       part (search.ts) by the meaning of the operations (model.ts). Histories over several shards: shards.ts.
 // Not:  clocks, randomness, the store itself. The same history gives the same verdict after the same steps.
 // May import: ./* alone. Start at history.ts, then ../linearizability.test.ts.
 //
 // The store is taken to be empty before the first call. What it held is told by writes in front of it: answered puts by a
 // client of their own.
 import type { History, Operation } from './history.js';
+import { orderByKey } from './key-order.js';
 import { Model } from './model.js';
 import { type Part, partsOf } from './partition.js';
 import { aroundOf, describe, heldText, whoAndWhen } from './report.js';
@@ -37,6 +38,8 @@ export interface CheckOptions {
   readonly stepsMax?: number;
   /** Stale reads, too, must be at least as new as all that their own client was told or shown before. Default false. */
   readonly sessions?: boolean;
+  /** Over what they rise. `by key` is half a check, without stale reads: shards.ts has the whole. Default: `one log`. */
+  readonly revisions?: 'one log' | 'by key';
 }
 
 export interface Failure {
@@ -65,13 +68,16 @@ export function checkHistory(history: History, options: CheckOptions = {}): Verd
   const keys = allKeys(history);
   const tasks = tasksOf(history);
   const settled = settleUnknown(tasks, keys);
-  const wrong = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
-  if (wrong !== null) return failureOf(wrong, history);
+  const hasOneLog = options.revisions !== 'by key';
+  if (hasOneLog) {
+    const wrong = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
+    if (wrong !== null) return failureOf(wrong, history);
+  } else orderByKey(settled.tasks);
   const stepsMax = options.stepsMax ?? STEPS_MAX_DEFAULT;
   const parts = partsOf(settled.tasks);
   let steps = 0;
   for (const part of parts) {
-    const model = new Model(part.keys, part.tasks, settled.plain);
+    const model = new Model(part.keys, part.tasks, settled.plain, hasOneLog);
     const result = search(model, part, stepsMax - steps);
     steps += result.steps;
     if (result.outcome === 'unfinished') return unfinished(part, result, steps);
@@ -117,7 +123,7 @@ function illegal(part: Part, model: Model, result: SearchResult, history: Histor
   let all = steps;
   for (const other of [unsettled, { ...part, tasks: shortSighted }]) {
     if (other === undefined) continue;
-    const otherModel = new Model(other.keys, other.tasks, (_, value) => value);
+    const otherModel = new Model(other.keys, other.tasks, (_, value) => value, model.hasOneLog);
     const otherResult = search(otherModel, other, EXPLAIN_STEPS_MAX);
     all += otherResult.steps;
     if (otherResult.outcome === 'illegal') return failedAt(other, otherModel, otherResult, history, all);

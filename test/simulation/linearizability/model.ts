@@ -4,7 +4,7 @@
 // nobody ever saw; each guess is a state of its own, and what was seen later refutes the wrong ones. For those that nobody
 // ever saw there is always room: whether a number was left for them is not asked.
 import type { Change, Condition, Input, Output, Seen } from './history.js';
-import { changesOf, keyOfChange, keysWithin, observationsOf, type Task } from './tasks.js';
+import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
 
 /** An entry. Equal ones are the same object. */
 export interface Held {
@@ -37,6 +37,8 @@ type Overlay = Map<number, string | null>;
 type Ranged = Extract<Input, { op: 'scan' | 'deleteRange' }>;
 
 export class Model {
+  /** Revisions rise over all keys. If not, `State.last` stays 0. */
+  readonly hasOneLog: boolean;
   readonly #keys: readonly string[];
   readonly #places: ReadonlyMap<string, number>;
   readonly #entries = new Map<string, Held>();
@@ -50,11 +52,17 @@ export class Model {
    * @param tasks - of the part, with all revisions that are told
    * @param plain - what stands for a value in a state
    */
-  constructor(keys: readonly string[], tasks: readonly Task[], plain: (key: string, value: string) => string) {
+  constructor(
+    keys: readonly string[],
+    tasks: readonly Task[],
+    plain: (key: string, value: string) => string,
+    hasOneLog: boolean,
+  ) {
+    this.hasOneLog = hasOneLog;
     this.#plain = plain;
     this.#keys = keys;
     this.#places = new Map(keys.map((key, place) => [key, place]));
-    const told = new Set(tasks.map((task) => task.told));
+    const told = toldIn(tasks);
     for (const { op, sawOnce } of tasks) {
       for (const { key, value } of sawOnce) this.#once.set(this.#onceText(key, value), this.#onceId(key, value));
       for (const { key, seen } of observationsOf(op)) this.#mention(told, key, seen?.revision, seen?.value);
@@ -65,8 +73,8 @@ export class Model {
     }
   }
 
-  #mention(told: ReadonlySet<number>, key: string, revision: number | undefined, value: string | undefined): void {
-    if (revision === undefined || told.has(revision)) return;
+  #mention(told: IsTold, key: string, revision: number | undefined, value: string | undefined): void {
+    if (revision === undefined || told(key, revision)) return;
     const list = this.#mentions.get(this.#placeOf(key)) ?? [];
     if (!list.some((each) => each.revision === revision && each.value === value)) list.push({ revision, value });
     this.#mentions.set(this.#placeOf(key), list);
@@ -152,7 +160,7 @@ export class Model {
   #sealed(state: State, overlay: Overlay, revision: number, last: number): State {
     const held = state.held.slice();
     for (const [place, value] of overlay) held[place] = value === null ? null : this.#entry(place, value, revision);
-    return { held, last };
+    return { held, last: this.hasOneLog ? last : 0 };
   }
 
   #entry(place: number, value: string, revision: number): Held {

@@ -14,12 +14,13 @@
 // - A silent operation that the state agrees with is taken at once, without a way back: an order in which it comes later
 //   stays legal when it is moved here, as it changes nothing and may come first.
 // - Writes with a known revision are taken in the order of their revisions; there is one such order.
+// - Without one log there are many. Then only what the first return may depend on is tried: the rest can as well come after it.
 // - Of unknown writes that do the same, the one called first is taken first: they can change places.
 // - A run of unknown writes ends with an operation to which each of them is of use, directly or by another of them
 //   (footprint.ts). Else it could come later, as nothing has to be after an unknown write, or be left out.
 // - A value that can stand at its key but once stays until all who saw it are placed.
 import { EventList } from './event-list.js';
-import { type Footprint, footprintOf, useOf } from './footprint.js';
+import { conflict, type Footprint, footprintOf, useOf } from './footprint.js';
 import type { Operation } from './history.js';
 import type { Model, State } from './model.js';
 import type { Part } from './partition.js';
@@ -118,7 +119,9 @@ class Search {
     this.#tasks = tasks;
     this.#bounds = bounds;
     this.#list = new EventList(tasks);
-    this.#ranked = [...tasks.keys()].filter((at) => this.#told(at) > 0).sort((a, b) => this.#told(a) - this.#told(b));
+    this.#ranked = [...tasks.keys()]
+      .filter((at) => model.hasOneLog && this.#told(at) > 0)
+      .sort((a, b) => this.#told(a) - this.#told(b));
     this.#rankOf = new Map(this.#ranked.map((at, rank) => [at, rank]));
     this.#twinOf = twins(tasks);
     const placeOf = new Map(tasks.map((task, at) => [task, at]));
@@ -211,8 +214,25 @@ class Search {
 
   /** Those that were answered first: most unknown writes have no part in what comes next. */
   #candidates(window: readonly number[]): number[] {
-    const able = window.filter((at) => this.#mayBeNext(at));
+    const able = (this.#model.hasOneLog ? window : this.#pastOfFirst(window)).filter((at) => this.#mayBeNext(at));
     return [...able.filter((at) => this.#isSure(at)), ...able.filter((at) => !this.#isSure(at))];
+  }
+
+  /** The operation that returns first, what may have to come before it, what may have to come before that, and so on. */
+  #pastOfFirst(window: readonly number[]): number[] {
+    const past = new Set([this.#list.firstReturn()]);
+    for (const later of past) {
+      const needed = this.#before[later]?.find((at) => this.#isTaken[at] === 0);
+      for (const at of window) {
+        if (needed === undefined ? this.#mayMatter(at, later) : at === needed) past.add(at);
+      }
+    }
+    return [...past];
+  }
+
+  #mayMatter(at: number, later: number): boolean {
+    const [a, b] = [this.#footprints[at], this.#footprints[later]];
+    return a !== undefined && b !== undefined && conflict(a, b) && this.#before[at]?.includes(later) !== true;
   }
 
   #mayBeNext(at: number): boolean {

@@ -80,6 +80,19 @@ export function changesOf(input: Input): readonly Change[] {
   return input.op === 'transact' ? input.changes : [];
 }
 
+/** The keys of these changes, each once. */
+export function writtenBy(input: Input): ReadonlySet<string> {
+  return new Set(changesOf(input).map(keyOfChange));
+}
+
+/** Is this the revision of a known write of this key? */
+export type IsTold = (key: string, revision: number) => boolean;
+
+export function toldIn(tasks: readonly Task[]): IsTold {
+  const all = new Set(tasks.flatMap(({ op, told }) => [...writtenBy(op.input)].map((key) => `${told} ${key}`)));
+  return (key, revision) => revision === 0 || all.has(`${revision} ${key}`);
+}
+
 /** What an answer showed of single keys. Of a scan: the entries that it found. */
 export function* observationsOf(op: Operation): Generator<{ readonly key: string; readonly seen: Seen | null }> {
   const output = outputOf(op);

@@ -20,7 +20,7 @@
 //          of deleteRange, `exists`) looks without showing, and makes the key weak.
 // Checked: the property test, against a search that knows nothing of this.
 import type { Condition, Operation } from './history.js';
-import { changesOf, keyOfChange, keysWithin, observationsOf, type Task } from './tasks.js';
+import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
 
 const NUL = '\0';
 
@@ -94,7 +94,7 @@ function factsOf(tasks: readonly Task[], keys: readonly string[]): Map<string, K
     }
     return fact;
   };
-  const told = new Set(tasks.map((task) => task.told));
+  const told = toldIn(tasks);
   for (const task of tasks) {
     noteWrites(task, of);
     for (const key of looksWeaklyAt(task, told, keys)) of(key).weak = true;
@@ -119,7 +119,7 @@ function noteWrites(task: Task, of: (key: string) => KeyFacts): void {
 }
 
 /** The keys whose presence had a part in what the operation did or said, without their values being shown. */
-function* looksWeaklyAt(task: Task, told: ReadonlySet<number>, keys: readonly string[]): Generator<string> {
+function* looksWeaklyAt(task: Task, told: IsTold, keys: readonly string[]): Generator<string> {
   const { op, output } = task;
   const { input } = op;
   for (const { key, seen } of observationsOf(op)) if (seen !== null && seen.value === undefined) yield key;
@@ -135,9 +135,9 @@ function* looksWeaklyAt(task: Task, told: ReadonlySet<number>, keys: readonly st
 }
 
 /** Does the condition hold only for entries of writes that are known, or for none? */
-function excludesOthers(condition: Condition, told: ReadonlySet<number>): boolean {
+function excludesOthers(condition: Condition, told: IsTold): boolean {
   if ('exists' in condition) return !condition.exists;
-  if ('revision' in condition) return condition.revision === 0 || told.has(condition.revision);
+  if ('revision' in condition) return told(condition.key, condition.revision);
   return true; // by value: it names the mark
 }
 

@@ -83,10 +83,11 @@ export class Placer {
     const { shards } = this.#known;
     if (shards.length === 0 || (shards.length < SHARDS_MAX && chance.chance(0.3)))
       return { what: 'split', key: Buffer.from(chance.pick(keys)).toString('base64') };
-    const { shard } = chance.pick(shards);
+    const { shard, nodes } = chance.pick(shards);
     const wishes: (() => PlacementRequest)[] = [
       () => ({ what: 'move', shard, nodes: this.#someNodes() }),
       () => ({ what: 'move', shard, nodes: this.#someNodes() }),
+      () => ({ what: 'lead', shard, node: chance.pick(nodes) }),
       () => ({ what: 'release', shard }),
       () => ({ what: 'shards' }),
     ];

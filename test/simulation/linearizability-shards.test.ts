@@ -1,0 +1,77 @@
+// Histories over several shards: what is right for each key alone may be wrong for all together.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { by } from './history-makers.js';
+import { ok } from './illegal.js';
+import { byKey } from './linearizability/by-key.js';
+import { checkHistory, explain, type History } from './linearizability/index.js';
+import { checkShardedHistory } from './linearizability/shards.js';
+import { XY, XY_AGAIN } from './small-histories.js';
+
+const both = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
+const TORN = { x: '2@2', y: '1@1' };
+
+const WRONG_TOGETHER: Readonly<Record<string, History>> = {
+  'half a transaction in a getMany': [XY, XY_AGAIN, by(2, 3, 4).getMany(TORN)],
+  'half a transaction in a snapshot scan': [XY, XY_AGAIN, by(2, 3, 4).scan({ snapshot: true }, TORN)],
+  'half a transaction in two gets': [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
+  'half a transaction that was never answered': [XY, by(1, 2).transact([], both('2')), by(2, 3, 4).getMany(TORN)],
+  'two revisions of one transaction': [by(1, 0).transact([], both('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
+  'write skew': [
+    XY,
+    by(1, 2, 5).transact([{ key: 'x', revision: 1 }], [{ put: 'y', value: '2' }], ok(2)),
+    by(2, 3, 6).transact([{ key: 'y', revision: 1 }], [{ put: 'x', value: '2' }], ok(2)),
+  ],
+  'the later of two writes without the earlier one': [
+    by(2, 0, 9).getMany({ x: null, y: 'b@1' }),
+    by(1, 1, 2).put('x', 'a', ok(1)),
+    by(1, 3, 4).put('y', 'b', ok(1)),
+  ],
+  'two readers who see two writes in opposite orders': [
+    by(1, 0, 9).put('x', 'a', ok(1)),
+    by(2, 0, 9).put('y', 'b', ok(1)),
+    by(3, 1, 8).getMany({ x: 'a@1', y: null }),
+    by(4, 1, 8).getMany({ x: null, y: 'b@1' }),
+  ],
+};
+
+for (const [name, history] of Object.entries(WRONG_TOGETHER)) {
+  test(`refused, although each key alone is right: ${name}`, () => {
+    for (const part of byKey(history).values()) assert.ok(checkHistory(part).ok);
+    const verdict = checkShardedHistory(history);
+    assert.equal(verdict.ok || verdict.kind, 'illegal');
+  });
+}
+
+const LEGAL: Readonly<Record<string, History>> = {
+  'revisions of different keys fall': [
+    by(1, 0, 1).put('x', 'a', ok(9)),
+    by(1, 2, 3).put('y', 'b', ok(2)),
+    by(1, 4, 5).getMany({ x: 'a@9', y: 'b@2' }),
+  ],
+  'a write without an answer has the revision of another key': [
+    by(1, 0, 1).put('x', 'a', ok(2)),
+    by(2, 2).increment('y', 1),
+    by(1, 4, 5).getMany({ x: 'a@2', y: '1@2' }),
+  ],
+  'a scan without a snapshot has several moments': [XY, XY_AGAIN, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
+  'the deletion of a range is seen half done': [
+    XY,
+    by(1, 2, 9).deleteRange({}, ok(2)),
+    by(2, 3, 4).getMany({ x: null, y: '1@1' }),
+  ],
+};
+
+for (const [name, history] of Object.entries(LEGAL)) {
+  test(`legal with shards alone: ${name}`, () => {
+    const verdict = checkShardedHistory(history);
+    assert.ok(verdict.ok, explain(verdict));
+    assert.equal(checkHistory(history).ok, false);
+  });
+}
+
+test('a stale read has the answered writes of its key up to minRevision', () => {
+  const isLegal = (call: number, minRevision: number): boolean =>
+    checkShardedHistory([XY, XY_AGAIN, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
+  assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);
+});
