@@ -8,7 +8,7 @@ import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-cloc
 import type { ClientNetwork } from './client-network.js';
 import { HttpClient } from './http-client.js';
 import { requestOf } from './http-requests.js';
-import type { HistoryRecorder, Output } from './linearizability/history.js';
+import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
 import type { RunOptions } from './options.js';
 import { clientAddressOf } from './replica.js';
 import { Finding } from './watch.js';
@@ -26,6 +26,7 @@ export interface CallersOptions {
   readonly ids: readonly number[];
   /** Promises may have been settled: what waits for them has to run. */
   readonly onSettle: () => void;
+  readonly onAnswered: (input: Input, isHttp: boolean) => void;
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
   readonly onDefect: (error: unknown) => void;
 }
@@ -153,6 +154,7 @@ export class Callers {
       history.returned(op, output, time.now());
       memory.revision = Math.max(memory.revision, revisionIn(output));
       this.answered++;
+      this.#o.onAnswered(task.input, client instanceof SimulatedHttpClient);
       if (trace.write !== null) trace.line(`client ${caller} hears ${op}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {

@@ -16,14 +16,16 @@ import {
   decodeSecret,
 } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { isWide, Ledger, type Place } from './ledger.js';
 import type { History, Input, Operation } from './linearizability/history.js';
-import { covers, hex, type Scope } from './scope.js';
+import type { Scope } from './scope.js';
 
 /** The log of a group, as the watch knows it to be committed. */
 export interface Committed {
+  readonly group: number;
   readonly committed: readonly { readonly term: number; readonly crc: number }[];
   /** The split that has made the group: what is before it stands in the log of another one, too. */
-  readonly origin: { readonly index: number } | null;
+  readonly origin: { readonly parent: number; readonly index: number } | null;
   /** The keys that the group has when all up to this entry is applied. */
   scopeAt(index: number): Scope;
 }
@@ -61,7 +63,7 @@ export class Fates {
   settle(history: History, logs: readonly Committed[]): History {
     const last = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, placeOf(op))));
     const unknown = history.some((op) => op.outcome === 'unknown' && markOf(op.input) !== null);
-    const revisions = new Map(unknown ? logs.flatMap((log) => [...this.#revisions(log)]) : []);
+    const revisions = this.#revisions(unknown ? logs : []);
     return history.map((op) => {
       const mark = op.outcome === 'unknown' ? markOf(op.input) : null;
       if (mark === null) return op;
@@ -72,40 +74,56 @@ export class Fates {
   }
 
   /** The revision of each write that was applied and can be told from all others. */
-  #revisions(log: Committed): Map<string, number> {
+  #revisions(logs: readonly Committed[]): Map<string, number> {
     const found = new Map<string, number>();
-    for (const applied of this.applied(log)) {
+    for (const applied of this.applied(logs)) {
       const mark = markOfCommand(applied);
       if (mark !== null) found.set(mark, applied.revision);
     }
     return found;
   }
 
-  /** The commands of a log that were evaluated, and the parts of its transactions. */
-  *applied({ committed, origin, scopeAt }: Committed): Generator<Applied> {
-    const sessions = new Sessions(this.#sessionsMax);
-    for (const [i, { term, crc }] of committed.entries()) {
-      if (i < (origin?.index ?? 0)) continue;
-      const record = this.#records.get(nameOf(i + 1, term, crc));
-      if (record === undefined) continue;
-      const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-      let revision = u64(view, 40);
-      for (let at = RECORD_HEADER_BYTES; at < record.length; ) {
-        const length = view.getUint32(at, true);
-        const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
-        const commands = decodeCommands(body);
-        const isNext = sessions.take(body, revision, isMeant(commands, scopeAt(i)));
-        if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
-        for (let c = 0; c < commands.length; revision++) {
-          const command = commands[c] as DecodedCommand;
-          const parts = command.kind === COMMAND.transact ? command.parts : 0;
-          if (isNext)
-            yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, time: u64(view, 32) }));
-          c += 1 + parts;
-        }
-        at += PREFIX_BYTES + padded(length);
+  /** The commands that were evaluated, and the parts of transactions. @param logs - each behind the one that it was split from */
+  *applied(logs: readonly Committed[]): Generator<Applied> {
+    const inherited = new Map<number, Ledger>();
+    for (const { group, committed, origin, scopeAt } of logs) {
+      const sessions = new Sessions(this.#sessionsMax);
+      const ledger = inherited.get(group) ?? new Ledger(group);
+      const heirs = new Map(
+        logs.flatMap((log) => (log.origin?.parent === group ? [[log.origin.index, log.group]] : [])),
+      );
+      for (const [i, { term, crc }] of committed.entries()) {
+        if (i < (origin?.index ?? 0)) continue;
+        const [record, heir] = [this.#records.get(nameOf(i + 1, term, crc)), heirs.get(i + 1)];
+        if (record !== undefined) yield* appliedOf(record, sessions, ledger, { scope: scopeAt(i), term });
+        if (heir !== undefined) inherited.set(heir, new Ledger(heir, ledger));
       }
     }
+  }
+}
+
+function* appliedOf(record: Uint8Array, sessions: Sessions, ledger: Ledger, place: Place): Generator<Applied> {
+  const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
+  let revision = u64(view, 40);
+  for (let at = RECORD_HEADER_BYTES; at < record.length; ) {
+    const length = view.getUint32(at, true);
+    const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
+    const commands = decodeCommands(body);
+    const wide = commands.some(isWide);
+    const isNext = sessions.take(
+      body,
+      revision,
+      commands.every((each) => ledger.has(each, wide, place)),
+    );
+    if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
+    for (let c = 0; c < commands.length; revision++) {
+      const command = commands[c] as DecodedCommand;
+      const parts = command.kind === COMMAND.transact ? command.parts : 0;
+      if (isNext && ledger.take(command, revision, place))
+        yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, time: u64(view, 32) }));
+      c += 1 + parts;
+    }
+    at += PREFIX_BYTES + padded(length);
   }
 }
 
@@ -144,15 +162,6 @@ class Sessions {
     }
     this.#sessions.set(revision, { secret, sequence: 0, lastUsed: revision });
   }
-}
-
-/** Does the group have all that is named? */
-function isMeant(commands: readonly DecodedCommand[], scope: Scope): boolean {
-  if (scope.system) return false;
-  if (scope.start === '' && scope.end === '') return true;
-  const endsHere = ({ kind, value }: DecodedCommand): boolean =>
-    kind !== COMMAND.deleteRange || scope.end === '' || hex(value) <= scope.end;
-  return commands.every((each) => each.key.length === 0 || (covers(scope, hex(each.key)) && endsHere(each)));
 }
 
 function placeOf(op: Operation): number {

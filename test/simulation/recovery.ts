@@ -1,9 +1,11 @@
 // The end of a run: what may be mended is, and then everything must come about that a cluster is there for.
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { textOf } from '../../ts/proto/loans.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { Weather } from '../../ts/simulation/weather.js';
+import type { OpenLoan } from '../../ts/storage/index.js';
 import type { Atlas } from './atlas.js';
 import type { Callers } from './callers.js';
 import type { ClientNetwork } from './client-network.js';
@@ -114,6 +116,7 @@ export class Recovery {
     const isShard = ({ group }: GroupWorld): boolean => group !== DEFAULT_GROUP && !this.#o.atlas().isDead(group);
     const shards = this.#o.watch().groups.filter(isShard);
     await pace.until('the same of each shard, where it lives', () => shards.every((shard) => this.#isSettled(shard)));
+    await pace.until('that no loan is left', () => this.#loans.every((loan) => this.#isStuck(loan)));
     // What became of a write in doubt is asked for again and again (ts/client/write-pipeline.ts), also of a lost shard.
     const isIdle = keys.every(this.#isServed) ? holdsNothing : awaitsNoLog;
     await pace.until('that nothing is held for anybody', () => this.#core.every(isIdle));
@@ -128,8 +131,31 @@ export class Recovery {
     await pace.until('the last reads', () => read);
   }
 
-  /** Does its shard live? */
-  readonly #isServed = (key: string): boolean => !this.#o.atlas().isDead(this.#o.watch().groupOf(key));
+  /** Does its shard live, and has not lent it to one that is lost? */
+  readonly #isServed = (key: string): boolean =>
+    !this.#isLost(key) &&
+    !this.#loans.some(
+      ({ home, first, last }) => this.#o.atlas().isDead(home) && textOf(first) <= key && key <= textOf(last),
+    );
+
+  #isLost(key: string): boolean {
+    return this.#o.atlas().isDead(this.#o.watch().groupOf(key));
+  }
+
+  /** What groups that live have lent and borrowed, as their leaders know it. */
+  get #loans(): readonly OpenLoan[] {
+    return this.#o
+      .watch()
+      .groups.flatMap(({ group, holdings }) => (this.#o.atlas().isDead(group) ? [] : holdings))
+      .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.machine.loans(group) ?? []) : []));
+  }
+
+  /** It takes its home and all its owners to end a loan. */
+  #isStuck({ home, first, last }: OpenLoan): boolean {
+    const [from, to] = [textOf(first), textOf(last)];
+    const keys = [from, to, ...this.#o.keys.filter((key) => key > from && key < to)];
+    return this.#o.atlas().isDead(home) || keys.some((key) => this.#isLost(key));
+  }
 
   /** As their leader knows them; none while there is no leader. */
   get #members(): readonly Replica[] {

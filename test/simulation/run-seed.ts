@@ -1,9 +1,9 @@
 // One run from beginning to verdict, and what is told of it.
-
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, type RunOptions, settingsOf } from './options.js';
 import { type Chapter, type Outcome, Simulation } from './simulation.js';
+import type { Spans } from './spans.js';
 
 /** What a process tells another one of a run. */
 export interface Result {
@@ -22,6 +22,7 @@ export interface Result {
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
+  readonly spans: Spans;
   readonly hash: string;
 }
 
@@ -42,12 +43,12 @@ export async function runSeed(options: RunOptions, how: RunHow = {}): Promise<Re
   try {
     const outcome = await simulation.run();
     const { finding, details } = judge(outcome);
-    const { events, simulatedMs, operations, elections, faults, hash } = outcome;
+    const { events, simulatedMs, operations, elections, faults, spans, hash } = outcome;
     const told = { options: describeOptions(options), replay: replayOf(options) };
     const realMs = performance.now() - started;
     const { user, system } = process.cpuUsage(before);
     const cpuMs = (user + system) / 1_000;
-    const numbers = { events, simulatedMs, realMs, cpuMs, operations, elections, faults };
+    const numbers = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, spans };
     return { seed: options.seed, finding, details, ...told, ...numbers, hash };
   } finally {
     process.off('unhandledRejection', onRejection);

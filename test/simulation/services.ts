@@ -15,7 +15,7 @@ import type { Pace } from './pace.js';
 import { Finding } from './watch.js';
 import type { Store } from './workload.js';
 
-/** Between the keys of the workload, so that splits part them; outside of the ranges that it scans and deletes. */
+/** Between the keys of the workload, so that splits part them; outside of the ranges that it deletes. */
 const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
 /** In the shard of the key in front of it. */
 const BESIDE = '!';
@@ -99,7 +99,14 @@ export class Services {
     const c = this.#chance;
     const key = c.pick(KEYS);
     const ttlMs = 1 + c.below(TTL_MS_MAX);
-    if (c.chance(0.2)) await store.touch(key, c.chance(0.8) ? ttlMs : null);
+    if (this.#o.options.placeEveryMs > 0 && c.chance(0.25))
+      await store.transact(
+        c
+          .shuffled(KEYS)
+          .slice(0, 2)
+          .map((put) => ({ put, value: `${c.below(1e6)}` })),
+      );
+    else if (c.chance(0.2)) await store.touch(key, c.chance(0.8) ? ttlMs : null);
     else if (c.chance(0.6)) await store.put(key, `${c.below(1e6)}`, c.chance(0.8) ? { ttlMs: c.pick([1, ttlMs]) } : {});
     const { revision: after } = await store.put(key + BESIDE, '');
     const entry = await store.getEntry(key);
@@ -175,7 +182,8 @@ function evaluate(log: readonly Applied[]) {
   const stories: Stories = new Map();
   const [times, ends] = [new Map<string, number>(), new Map<string, number>()];
   const living = new Map<string, { readonly revision: number; readonly end: number }>();
-  for (const { kind, key: bytes, value, number, revision, time } of log) {
+  // A key may be written in any log. Its revisions rise all the same.
+  for (const { kind, key: bytes, value, number, revision, time } of log.toSorted((a, b) => a.revision - b.revision)) {
     const key = Buffer.from(bytes).toString();
     const before = living.get(key);
     const live = (since: number): void => {

@@ -39,6 +39,7 @@ import { Recovery } from './recovery.js';
 import type { Replica } from './replica.js';
 import { replicaOptions } from './replica-options.js';
 import { Services } from './services.js';
+import { countCall, countLog, type Spans } from './spans.js';
 import { Finding, Watch } from './watch.js';
 import { Workload } from './workload.js';
 
@@ -51,6 +52,7 @@ export interface Outcome {
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
+  readonly spans: Spans;
   readonly hash: string;
   /** One; two when the cluster was made anew. */
   readonly chapters: readonly Chapter[];
@@ -92,6 +94,7 @@ export class Simulation implements Stage {
   readonly #recovery: Recovery;
   readonly #services: Services;
   readonly #leaders = new Set<number>();
+  readonly #spans: Spans = {};
   #faults = 0;
   #mended = false;
 
@@ -168,7 +171,7 @@ export class Simulation implements Stage {
       random: new Chance(options.seed, 'servers').next,
       onSettle: this.#pace.settle,
     });
-    const log = () => this.watch.groups.flatMap((group) => [...this.#fates.applied(group)]);
+    const log = () => [...this.#fates.applied(this.watch.groups)];
     this.#services = new Services({ options, log, trace, onDefect: this.#onDefect });
     this.callers = this.#makeCallers(ids);
     this.#recovery = new Recovery({
@@ -231,6 +234,7 @@ export class Simulation implements Stage {
       history: () => this.history,
       trace: this.trace,
       ids,
+      onAnswered: (input, isHttp) => countCall(this.#spans, input, isHttp, (key) => this.watch.groupOf(key)),
       onConnected: (store, clock) => this.#services.start(store, clock),
       onSettle: this.#pace.settle,
       onDefect: this.#onDefect,
@@ -269,6 +273,7 @@ export class Simulation implements Stage {
       operations: this.callers.answered,
       elections: this.#leaders.size,
       faults: this.#faults,
+      spans: this.#spans,
       hash: this.trace.hash,
       chapters: this.#chapters,
     };
@@ -277,6 +282,7 @@ export class Simulation implements Stage {
   #endChapter(): void {
     const history = this.history.operations();
     const isSharded = this.options.placeEveryMs > 0;
+    if (isSharded) countLog(this.#spans, [...this.#fates.applied(this.watch.groups)]);
     this.#chapters.push({ history, isSharded, settled: this.#fates.settle(history, this.watch.groups) });
   }
 

@@ -1,4 +1,8 @@
 import type { Result } from './run-seed.js';
+import { count, SPANS, type Spans } from './spans.js';
+
+/** Of each kind, in all runs together. */
+const SPANS_MIN = 10;
 
 /** What many runs did, so that none of them idles unseen. */
 export class Summary {
@@ -11,9 +15,11 @@ export class Summary {
   readonly #elections: number[] = [];
   readonly #faults: number[] = [];
   readonly #seedMs: number[] = [];
+  readonly #spans: Spans = {};
   #slowest = { seed: 0, cpuMs: 0 };
 
-  add({ seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults }: Result): void {
+  add({ seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults, spans }: Result): void {
+    for (const span of SPANS) count(this.#spans, span, spans[span] ?? 0);
     this.seeds++;
     this.#seedMs.push(cpuMs);
     if (cpuMs > this.#slowest.cpuMs) this.#slowest = { seed, cpuMs };
@@ -26,8 +32,10 @@ export class Summary {
     this.#faults.push(faults);
   }
 
-  /** What the median run did too little of to mean anything; '' when it did enough. */
+  /** What the runs did too little of to mean anything; '' when they did enough. */
   get idle(): string {
+    const rare = SPANS.filter((span) => (this.#spans[span] ?? 0) < SPANS_MIN);
+    if (rare.length > 0) return `too few over several shards: ${rare.join(', ')}`;
     const least = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
     const enough = [operations, elections, faults].every((median, i) => median >= (least[i] ?? 0));
@@ -47,7 +55,8 @@ export class Summary {
     const speed = `${perCore(this.#events)} events a second of a processor's time`;
     const { seed, cpuMs } = this.#slowest;
     const cost = `a seed takes ${seconds(medianOf(this.#seedMs))} of it (median), seed ${seed} the most, ${seconds(cpuMs)}`;
-    return `${simulated}, ${speed}; ${cost}; of each seed (median) ${operations} operations, ${elections} elections, ${faults} faults`;
+    const spans = SPANS.map((span) => `${this.#spans[span] ?? 0} ${span}`).join(', ');
+    return `${simulated}, ${speed}; ${cost}; of each seed (median) ${operations} operations, ${elections} elections, ${faults} faults; over several shards, in all: ${spans}`;
   }
 }
 

@@ -1,0 +1,84 @@
+// Which keys a group has lent and borrowed, by its log: said once more, in other words than the engine's (docs/log-format.md).
+import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
+import { bytesOf, decodeParcelHead, decodeWishes } from '../../ts/proto/loans.js';
+import { covers, hex, type Scope } from './scope.js';
+
+const NAME_BYTES = 16;
+const PARCEL_HEAD_BYTES = 28;
+const ITEM_HEAD_BYTES = 24;
+
+/** Where a batch stands in its log. */
+export interface Place {
+  readonly scope: Scope;
+  readonly term: number;
+}
+
+export function isWide({ flags }: DecodedCommand): boolean {
+  return (flags & COMMAND_FLAG.wide) !== 0;
+}
+
+/** Names and keys are hexadecimal digits. All loans of a run fit one parcel. */
+export class Ledger {
+  readonly #group: number;
+  readonly #lent: Map<string, readonly string[]>;
+  readonly #borrowed = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
+
+  /** @param parent - at the split: what is lent stays so */
+  constructor(group: number, parent?: Ledger) {
+    this.#group = group;
+    this.#lent = new Map(parent === undefined ? [] : parent.#lent);
+  }
+
+  /** Does the group have all that the command names? */
+  has(command: DecodedCommand, isOfWide: boolean, { scope, term }: Place): boolean {
+    if (command.key.length === 0) return true;
+    const [{ kind }, key] = [command, hex(command.key)];
+    if (!covers(scope, key))
+      return isOfWide && [...this.#borrowed.values()].some((loan) => loan.term === term && loan.keys.includes(key));
+    if (kind === COMMAND.deleteRange) {
+      const end = hex(command.value);
+      return (scope.end === '' || end <= scope.end) && !this.#lentKeys.some((lent) => lent >= key && lent < end);
+    }
+    return kind === COMMAND.expire || kind === COMMAND.return || !this.#lentKeys.includes(key);
+  }
+
+  /** A command of a batch that is applied. False: it does nothing. */
+  take({ kind, key, value, number }: DecodedCommand, revision: number, { scope, term }: Place): boolean {
+    const name = (): string => hex(value.subarray(0, NAME_BYTES));
+    if (kind === COMMAND.lend) {
+      const keys = decodeWishes(value)
+        .map((wish) => hex(bytesOf(wish)))
+        .filter((wish) => covers(scope, wish));
+      if (keys.some((wish) => this.#lentKeys.includes(wish))) return false;
+      this.#lent.set(nameOf(this.#group, number, revision), keys);
+    } else if (kind === COMMAND.borrow)
+      this.#borrowed.set(name(), { keys: number === term ? keysIn(value) : [], term });
+    else if (kind === COMMAND.release) this.#borrowed.delete(name());
+    else if (kind === COMMAND.return && number < revision && decodeParcelHead(value).count === 0)
+      this.#lent.delete(name());
+    return kind !== COMMAND.expire || !this.#lentKeys.includes(hex(key));
+  }
+
+  get #lentKeys(): readonly string[] {
+    return [...this.#lent.values()].flat();
+  }
+}
+
+function nameOf(owner: number, home: number, revision: number): string {
+  const name = Buffer.alloc(NAME_BYTES);
+  name.writeUInt32LE(owner, 0);
+  name.writeUInt32LE(home, 4);
+  name.writeBigUInt64LE(BigInt(revision), 8);
+  return hex(name);
+}
+
+function keysIn(parcel: Uint8Array): string[] {
+  const view = new DataView(parcel.buffer, parcel.byteOffset, parcel.length);
+  const keys: string[] = [];
+  for (let at = PARCEL_HEAD_BYTES; at < parcel.length; ) {
+    const end = at + ITEM_HEAD_BYTES + view.getUint16(at + 2, true);
+    keys.push(hex(parcel.subarray(at + ITEM_HEAD_BYTES, end)));
+    at = end + view.getUint32(at + 4, true);
+  }
+  return keys;
+}
