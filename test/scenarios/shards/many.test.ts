@@ -117,3 +117,8 @@ test('limits and signals are those of one shard', async () => {
   control.abort();
   await refused(call, 'ERAFT_ABORTED');
 });
+
+test('more shards are read than a connection takes reads at once', async () => {
+  await using store = await threeShards(1907, { options: { inflightBatchesMax: 1 } });
+  assert.equal((await store.wait(store.text.getMany(THREE, { timeoutMs: 500 }))).length, 3);
+});
