@@ -42,7 +42,12 @@ function setUp(): {
     reject: (pending: Pending, error: Parameters<Pending['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
   const group = { node: { commit: 0, durableIndex: 0 } } as unknown as Group<Pending>;
-  const writes = new Writes(context, group, new Gauge(10, 1000), new Meter(Math.random));
+  const writes = new Writes(
+    context,
+    group,
+    { proposals: new Gauge(10, 1000), loanSteps: new Gauge(10, 1000) },
+    new Meter(Math.random),
+  );
   const machine = {
     results: (out: Uint8Array) => {
       const next = queue.shift();

@@ -26,8 +26,8 @@ export function leave(host: Host<Pending>, service: KvService, clock: Clock): Pr
   const isBusy = (): boolean => {
     if (untold.size > 0 || leaving.some(({ successor }) => successor !== 0)) return true;
     const gone = leaving.filter(({ role }) => role !== 'leader'); // nobody has taken over the others
-    const { framesWaitingForLeader, forwardsPending, proposalsInFlight } = service.gauges;
-    const asked = framesWaitingForLeader + forwardsPending + proposalsInFlight;
+    const { framesWaitingForLeader, forwardsPending, proposalsInFlight, loanStepsInFlight } = service.gauges;
+    const asked = framesWaitingForLeader + forwardsPending + proposalsInFlight + loanStepsInFlight;
     return gone.some(({ leader }) => leader === 0) || (gone.length > 0 && asked > 0);
   };
   return new Promise((resolve) => {

@@ -28,6 +28,7 @@ export class LocalShards {
     this.#serving = new ReadServing(context, aside);
     this.shared = {
       proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
+      loanSteps: new Gauge(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
       waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
       keyless: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
       watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
@@ -39,9 +40,10 @@ export class LocalShards {
   }
 
   gauges(forwardsPending: number): Gauges {
-    const { proposals, waiting, reads, watchers } = this.shared;
+    const { proposals, loanSteps, waiting, reads, watchers } = this.shared;
     return {
       proposalsInFlight: proposals.frames,
+      loanStepsInFlight: loanSteps.frames,
       readsWaiting: reads.gauge.frames + reads.aside.frames,
       watchers: watchers.frames,
       framesWaitingForLeader: waiting.frames,

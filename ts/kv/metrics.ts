@@ -120,6 +120,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly forwardedIn: number;
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
   readonly proposalsInFlight: number;
+  /** What nodes have proposed for transactions over several shards, beside these themselves. */
+  readonly loanStepsInFlight: number;
   readonly readsWaiting: number;
   /** Watches and locks that wait here for a change, each once for each of its shards. */
   readonly watchers: number;
@@ -138,5 +140,5 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
 /** What the service holds for whom. */
 export type Gauges = Pick<
   MetricsSnapshot,
-  'proposalsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
+  'proposalsInFlight' | 'loanStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
 >;

@@ -11,13 +11,12 @@ import { Reads, type ReadsShared } from './reads.js';
 import type { Results } from './results.js';
 import { Meter } from './splitting/meter.js';
 import { WaitingForLeader } from './waiting.js';
-import { Writes } from './writes.js';
+import { type WriteGauges, Writes } from './writes.js';
 
 const GONE = 'the replica that handled the write has moved to another node: it may have happened';
 
 /** What the shards of a node share: limits are for all of them together. */
-export interface ShardsShared {
-  readonly proposals: Gauge;
+export interface ShardsShared extends WriteGauges {
   readonly waiting: Gauge;
   /** Requests that wait for keys which are lent, or to be borrowed. */
   readonly keyless: Gauge;
@@ -47,7 +46,7 @@ export class Shard implements GroupListener<Pending> {
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
     this.group = group;
     this.meter = new Meter(context.random);
-    this.writes = new Writes(context, group, shared.proposals, this.meter);
+    this.writes = new Writes(context, group, shared, this.meter);
     this.loans = new Loans({ context, group, writes: this.writes, gauge: shared.keyless });
     this.expiry = new Expiry(context, group);
     this.reads = new Reads(context, group, shared.reads, this.expiry, this.meter);

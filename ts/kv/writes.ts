@@ -10,6 +10,13 @@ import type { Meter } from './splitting/meter.js';
 
 const BATCH_PREFIX_BYTES = 8; // length u32, zero u32
 
+/** Of all groups together. */
+export interface WriteGauges {
+  readonly proposals: Gauge;
+  /** Bounded by the batches that need them. Counted apart, or each would take the room that the other one needs to end. */
+  readonly loanSteps: Gauge;
+}
+
 /** One record of ours that is in the log, and who waits for its batches. */
 interface Proposed {
   readonly index: number;
@@ -25,24 +32,23 @@ interface Proposed {
  * leader's entry at an index that it had given to a write of its own.
  */
 export class Writes {
-  readonly #gauge: Gauge;
+  readonly #gauges: WriteGauges;
   readonly #meter: Meter;
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
   #proposed: (Proposed | undefined)[] = [];
   #head = 0; // in front of it they are answered and let go; cut off now and then
 
-  /** @param gauge - of the writes of all groups */
-  constructor(context: KvContext, group: Group<Pending>, gauge: Gauge, meter: Meter) {
+  constructor(context: KvContext, group: Group<Pending>, gauges: WriteGauges, meter: Meter) {
     this.#meter = meter;
     this.#context = context;
     this.#group = group;
-    this.#gauge = gauge;
+    this.#gauges = gauges;
   }
 
   /** Takes a write frame into this turn's proposal, or answers why not. `frame` is valid only during the call. */
   take(frame: Uint8Array, pending: Pending): boolean {
-    const commands = this.admit(frame, pending, this.#gauge);
+    const commands = this.admit(frame, pending, pending.isOfLoan ? this.#gauges.loanSteps : this.#gauges.proposals);
     if (commands === 0) return false;
     pending.fate = 'in-doubt';
     this.#group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
@@ -54,8 +60,7 @@ export class Writes {
 
   /** Verifies it, and counts it in `gauge`. @returns how many commands it has; 0: it was answered with why not */
   admit(frame: Uint8Array, pending: Pending, gauge: Gauge): number {
-    // Loans are bounded by the batches that need them, and those may be what fills the gauge.
-    const refusal = whyNoRoom(this.#group.node.roomless) ?? (pending.isOfLoan ? null : whyTooMuch(gauge, frame));
+    const refusal = whyNoRoom(this.#group.node.roomless) ?? whyTooMuch(gauge, frame);
     if (refusal !== null) {
       this.#context.reject(pending, refusal);
       return 0;
