@@ -14,7 +14,7 @@ test('every figure comes out', () =>
     const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: Row[]; lines: string[] };
     assert.deepEqual(
       rows.map(({ part }) => part),
-      ['throughput', 'latency', 'getMany', 'cut'],
+      ['throughput', 'latency', 'getMany', 'getMany', 'cut'],
     );
     for (const { what, value } of rows) assert.ok(value > 0, `${what}: ${value}`);
     assert.match(lines.join(), /10 accounts.*\d×/);

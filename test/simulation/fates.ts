@@ -16,6 +16,7 @@ import {
   decodeSecret,
 } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { batchName } from './disk-image.js';
 import { isWide, Ledger, type Place } from './ledger.js';
 import type { History, Input, Operation } from './linearizability/history.js';
 import type { Scope } from './scope.js';
@@ -32,6 +33,8 @@ export interface Committed {
 
 export interface Applied extends DecodedCommand {
   readonly revision: number;
+  /** Its group, session and sequence. */
+  readonly batch: string;
   /** Of its record. */
   readonly time: number;
 }
@@ -95,7 +98,7 @@ export class Fates {
       for (const [i, { term, crc }] of committed.entries()) {
         if (i < (origin?.index ?? 0)) continue;
         const [record, heir] = [this.#records.get(nameOf(i + 1, term, crc)), heirs.get(i + 1)];
-        if (record !== undefined) yield* appliedOf(record, sessions, ledger, { scope: scopeAt(i), term });
+        if (record !== undefined) yield* appliedOf(record, sessions, ledger, { group, scope: scopeAt(i), term });
         if (heir !== undefined) inherited.set(heir, new Ledger(heir, ledger));
       }
     }
@@ -109,6 +112,8 @@ function* appliedOf(record: Uint8Array, sessions: Sessions, ledger: Ledger, plac
     const length = view.getUint32(at, true);
     const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
     const commands = decodeCommands(body);
+    const { session, sequence } = decodeBatchHead(body);
+    const batch = `${place.group}/${batchName(session, sequence)}`;
     const wide = commands.some(isWide);
     const isNext = sessions.take(
       body,
@@ -120,7 +125,7 @@ function* appliedOf(record: Uint8Array, sessions: Sessions, ledger: Ledger, plac
       const command = commands[c] as DecodedCommand;
       const parts = command.kind === COMMAND.transact ? command.parts : 0;
       if (isNext && ledger.take(command, revision, place))
-        yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, time: u64(view, 32) }));
+        yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, batch, time: u64(view, 32) }));
       c += 1 + parts;
     }
     at += PREFIX_BYTES + padded(length);

@@ -53,5 +53,5 @@ function dead(seed: number, settings: readonly string[], why: string): Result {
   const options = override(drawOptions(seed), settings);
   const numbers = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
   const told = { options: describeOptions(options), replay: replayOf(options) };
-  return { seed, finding: `Process: ${why}`, details: '', ...told, ...numbers, hash: '' };
+  return { seed, finding: `Process: ${why}`, details: '', ...told, ...numbers, spans: {}, hash: '' };
 }

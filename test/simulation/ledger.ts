@@ -9,6 +9,7 @@ const ITEM_HEAD_BYTES = 24;
 
 /** Where a batch stands in its log. */
 export interface Place {
+  readonly group: number;
   readonly scope: Scope;
   readonly term: number;
 }

@@ -212,6 +212,6 @@ function holdsNothing(replica: Replica): boolean {
 /** The same, but for those that wait for a leader. */
 function awaitsNoLog({ node }: Replica): boolean {
   if (node === null) return true;
-  const { proposalsInFlight, readsWaiting } = node.service.gauges;
-  return proposalsInFlight + readsWaiting === 0;
+  const { proposalsInFlight, loanStepsInFlight, readsWaiting } = node.service.gauges;
+  return proposalsInFlight + loanStepsInFlight + readsWaiting === 0;
 }

@@ -282,7 +282,9 @@ export class Simulation implements Stage {
   #endChapter(): void {
     const history = this.history.operations();
     const isSharded = this.options.placeEveryMs > 0;
-    if (isSharded) countLog(this.#spans, [...this.#fates.applied(this.watch.groups)]);
+    const log = isSharded ? [...this.#fates.applied(this.watch.groups)] : [];
+    countLog(this.#spans, log);
+    for (const { batch } of log) this.watch.applied(batch);
     this.#chapters.push({ history, isSharded, settled: this.#fates.settle(history, this.watch.groups) });
   }
 
@@ -311,6 +313,7 @@ export class Simulation implements Stage {
   /** The cluster is deleted, and another one made in the same place, while the clients live on. */
   async #makeAnew(): Promise<void> {
     this.#endChapter();
+    this.watch.check();
     this.trace.note('the cluster is made anew');
     await this.cluster.renew();
     this.history = new HistoryRecorder();

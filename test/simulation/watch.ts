@@ -129,6 +129,10 @@ export class Watch implements HoldingsWatch {
     for (const invariant of this.#invariants) invariant.answered?.(connection, frame);
   }
 
+  applied(batch: string): void {
+    for (const invariant of this.#invariants) invariant.applied?.(batch);
+  }
+
   /** A frame leaves. */
   sent(from: Replica, frame: Uint8Array): void {
     if (!isRaftFrame(frame)) return;

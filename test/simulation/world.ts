@@ -46,6 +46,8 @@ export interface Invariant {
   asked?(connection: object, frame: Uint8Array): void;
   /** A node answers on it, whether the answer arrives or not. */
   answered?(connection: object, frame: Uint8Array): void;
+  /** At the end of a run with shards: the logs say so of this batch, named by group, session and sequence. */
+  applied?(batch: string): void;
   /** Something happened at this node, which is up. */
   stepped?(holding: Holding): void;
   /** The same, now and then, while its storage is well: for what costs more. */

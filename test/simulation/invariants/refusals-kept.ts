@@ -16,6 +16,8 @@ interface Batch {
 /**
  * A write that was refused as not applied is in no log, and will be in none: its client takes that for a promise.
  *
+ * With shards it may have been in a log while a key was elsewhere, and be refused at its next try. There it must not be applied.
+ *
  * Judges batches of which one copy was sent alone: of several, nobody could say which one is in the log.
  *
  * Source: docs/protocol.md, "Errors"; rule 29 of Raft's known bugs, an outcome that is promised wrongly.
@@ -24,6 +26,7 @@ export class RefusalsKept implements Invariant {
   readonly #world: Pick<World, 'fail'>;
   readonly #batches = new Map<string, Batch>(); // by group, session and sequence
   readonly #requests = new WeakMap<object, Map<number, string>>(); // by connection and number
+  #hasShards = false;
 
   constructor(world: Pick<World, 'fail'>) {
     this.#world = world;
@@ -61,7 +64,17 @@ export class RefusalsKept implements Invariant {
     this.#judge(name, batch);
   }
 
+  born(): void {
+    this.#hasShards = true;
+  }
+
+  applied(name: string): void {
+    const refused = this.#batches.get(name)?.refused;
+    if (refused) this.#world.fail('RefusalsKept', `batch ${name} was refused with ${refused}, and is applied`);
+  }
+
   submitted({ group }: Holding, { batches }: Submission): void {
+    if (this.#hasShards) return;
     for (const each of batches) {
       const name = `${group}/${each}`;
       const batch = this.#batch(name);
