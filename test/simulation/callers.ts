@@ -112,8 +112,10 @@ export class Callers {
       if (!client.ready || !client.speaks(task)) continue;
       const until = this.#o.time.now() + SEARCH_MS;
       let heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
-      while (!heard && client.findsMembers && this.#o.time.now() < until)
+      while (!heard && client.findsMembers && this.#o.time.now() < until) {
+        await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve)); // a refusal may take no time
         heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
+      }
       if (!heard && client.findsMembers)
         throw new Finding('Liveness', `client ${client.id} gets no answer in fair weather`);
     }

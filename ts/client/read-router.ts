@@ -53,6 +53,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
 
   /** Takes a read. @throws EraftError: nothing was kept of it then */
   submit(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void {
+    // Once for a call: its keys in one shard must not leave it without room for those in the next.
     const waiting = this.backlog.keys + this.#wide.waiting;
     if (waiting >= this.#limits.queueKeysMax || this.backlog.bytes >= this.#limits.queueBytesMax) {
       throw new EraftError(

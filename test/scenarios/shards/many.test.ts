@@ -122,3 +122,9 @@ test('more shards are read than a connection takes reads at once', async () => {
   await using store = await threeShards(1907, { options: { inflightBatchesMax: 1 } });
   assert.equal((await store.wait(store.text.getMany(THREE, { timeoutMs: 500 }))).length, 3);
 });
+
+test('a call is not refused because its own keys fill the queue', async () => {
+  await using store = await threeShards(1908);
+  const kv = (await store.connect({ queueCommandsMax: 2 })).as('utf8', 'utf8');
+  assert.deepEqual(await store.wait(many(kv)), ['0', '0', '0']);
+});
