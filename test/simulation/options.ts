@@ -95,7 +95,8 @@ export function drawOptions(seed: number): RunOptions {
     seed,
     replicas: c.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
     faults: drawFaults(c),
-    safetyMs: Math.round(c.between(14_000, 30_000)),
+    // A second with shards has several times the events of one without.
+    safetyMs: Math.round(c.between(14_000, 30_000) * (placeEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(c.between(250, 1_200)),
     healAll: c.chance(0.7),
     changeEveryMs,
