@@ -27,7 +27,7 @@ export class Summary {
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
-    this.#operations.push(operations);
+    if (!spans.loans) this.#operations.push(operations); // the others are shorter, and judged by their spans
     this.#elections.push(elections);
     this.#faults.push(faults);
   }
@@ -56,7 +56,7 @@ export class Summary {
     const { seed, cpuMs } = this.#slowest;
     const cost = `a seed takes ${seconds(medianOf(this.#seedMs))} of it (median), seed ${seed} the most, ${seconds(cpuMs)}`;
     const spans = SPANS.map((span) => `${this.#spans[span] ?? 0} ${span}`).join(', ');
-    return `${simulated}, ${speed}; ${cost}; of each seed (median) ${operations} operations, ${elections} elections, ${faults} faults; over several shards, in all: ${spans}`;
+    return `${simulated}, ${speed}; ${cost}; of each seed (median) ${operations} operations (of seeds without loans), ${elections} elections, ${faults} faults; over several shards, in all: ${spans}`;
   }
 }
 
