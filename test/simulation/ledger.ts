@@ -6,6 +6,7 @@ import { covers, hex, type Scope } from './scope.js';
 const NAME_BYTES = 16;
 const PARCEL_HEAD_BYTES = 28;
 const ITEM_HEAD_BYTES = 24;
+const NEVER_HELD_UP: readonly number[] = [COMMAND.expire, COMMAND.keep, COMMAND.return];
 
 /** Where a batch stands in its log. */
 export interface Place {
@@ -40,7 +41,7 @@ export class Ledger {
       const end = hex(command.value);
       return (scope.end === '' || end <= scope.end) && !this.#lentKeys.some((lent) => lent >= key && lent < end);
     }
-    return kind === COMMAND.expire || kind === COMMAND.return || !this.#lentKeys.includes(key);
+    return NEVER_HELD_UP.includes(kind) || !this.#lentKeys.includes(key);
   }
 
   /** A command of a batch that is applied. False: it does nothing. */
