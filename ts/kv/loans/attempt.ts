@@ -1,7 +1,7 @@
 // One attempt of a home to get keys, from all groups that have them.
 //
-// All owners are asked at once, and none waits. If one refuses, the rest is asked for in the order of the keys, each in its turn. Whoever
-// waits then holds lesser keys alone, so no two wait for each other.
+// All owners are asked at once, and none waits. If one refuses, all greater keys go back, and that one is waited for; then the rest is
+// asked for at once again. Whoever waits holds lesser keys alone, so no two wait for each other.
 //
 // SAFETY: a loan that its owner has recalled is not borrowed.
 // Claim:   in the log of the home, no `borrow` takes effect behind a `release` of the same loan.
@@ -69,7 +69,12 @@ export class Attempt {
     const others = this.#shares.filter(({ group }) => group !== home.id);
     const leaderless = others.find(({ group }) => !context.isLed(group));
     if (leaderless !== undefined) this.fail(leaderless.group);
-    else if (others.length > 1) this.#atOnce();
+    else this.#goOn();
+  }
+
+  #goOn(): void {
+    const rest = this.#shares.filter(({ isComplete }) => !isComplete);
+    if (rest.filter(({ group }) => group !== this.#parts.group.id).length > 1) this.#atOnce(rest);
     else this.#inTurn();
   }
 
@@ -86,10 +91,10 @@ export class Attempt {
     this.#listener.onFailed(group);
   }
 
-  #atOnce(): void {
+  #atOnce(rest: readonly Share[]): void {
     const { context } = this.#parts;
     const until = context.clock.now() + patienceMs(context);
-    let left = this.#shares.length;
+    let left = rest.length;
     const answered = (share: Share): void => {
       if (!share.isComplete && context.clock.now() >= until) this.fail(share.group);
       else if (--left === 0) {
@@ -98,7 +103,7 @@ export class Attempt {
         this.#inTurn();
       }
     };
-    for (const share of this.#shares) this.#get(share, LEND.atOnce, () => answered(share));
+    for (const share of rest) this.#get(share, LEND.atOnce, () => answered(share));
   }
 
   #inTurn(): void {
@@ -106,7 +111,7 @@ export class Attempt {
     const next = this.#shares.find(({ isComplete }) => !isComplete);
     if (!proposesIn(group, this.#term)) this.fail(group.id);
     else if (next !== undefined)
-      this.#get(next, LEND.inTurn, () => (next.isComplete ? this.#inTurn() : this.fail(next.group)));
+      this.#get(next, LEND.inTurn, () => (next.isComplete ? this.#goOn() : this.fail(next.group)));
     else {
       this.#isOver = true;
       this.#listener.onHeld(this.#shares.flatMap(({ held }) => held.splice(0)));
