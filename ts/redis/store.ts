@@ -87,7 +87,8 @@ export class RedisStore extends LinkedKeyValue {
   readonly parts: ViewParts = LinkedKeyValue.partsOf(this);
   /** Some script does not name its keys, and was run again. */
   hasMissedKeys = false;
-  #reruns: Promise<unknown> = Promise.resolve();
+  /** The last one of each script. */
+  readonly #reruns = new Map<string, Promise<Result>>();
 
   /** A write like any other: once, and in its place among those to its shard. */
   async run(request: Request): Promise<Result> {
@@ -98,9 +99,11 @@ export class RedisStore extends LinkedKeyValue {
     // One after the other: a script that counts to find its keys would find new ones each time.
     const { clock, timeoutMs } = this.parts;
     const until = clock.now() + timeoutMs;
-    const again = this.#reruns.then(() => this.#runAgain(request, [missingKey], until));
-    this.#reruns = again.catch(() => undefined);
-    return await again;
+    const script = textOf(request.commands[0]?.[1]);
+    const run = (): Promise<Result> => this.#runAgain(request, [missingKey], until);
+    const again = this.#reruns.get(script)?.then(run, run) ?? run();
+    this.#reruns.set(script, again);
+    return await again.finally(() => this.#reruns.get(script) === again && this.#reruns.delete(script));
   }
 
   async #runAgain(request: Request, found: Buffer[], until: number): Promise<Result> {
