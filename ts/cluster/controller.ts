@@ -1,6 +1,6 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { GroupConf } from '../proto/group-conf.js';
+import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
 import type { Configuration, Outgrown, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { splitLimitsOf } from '../proto/splitting.js';
@@ -88,7 +88,9 @@ export class Controller {
   /** Of each shard, unless it is pinned. A store that splits by itself loses no copies by that: each voter had one. */
   get replicas(): number {
     const isByHand = this.#o.atlas.find(FIRST_SHARD)?.origin?.by === 'hand';
-    return this.#choices.replicas ?? Math.max(REPLICAS_DEFAULT, isByHand ? 0 : this.#o.conf().voters);
+    return (
+      this.#choices.replicas ?? Math.max(REPLICAS_DEFAULT, isByHand ? 0 : confStateOf(this.#o.conf()).voters.length)
+    );
   }
 
   /** The configuration of now, as far as this node knows. */
@@ -284,7 +286,14 @@ export class Controller {
     if (this.#wishes.find((other) => other.request.what === 'outgrown') !== wish) return false;
     const { shards } = atlas;
     const limits = splitLimitsOf(conf().splitLimits);
-    const now = { shards, limits, nodes: nodes(), replicas: this.replicas, choices: this.#choices };
+    const now = {
+      shards,
+      limits,
+      members: confStateOf(conf()),
+      nodes: nodes(),
+      replicas: this.replicas,
+      choices: this.#choices,
+    };
     const why = objectionTo(request, shard, now) || lackOfRoom(shard, shards, shardsOfNodeMax);
     if (why !== '') throw new EraftError('ERAFT_BAD_REQUEST', why);
     return key === '' || (await this.#split(wish, key, request));

@@ -11,6 +11,8 @@ const BY_LOAD_OF_NODE_MAX = 4;
 export interface Circumstances {
   readonly shards: readonly ShardFacts[];
   readonly nodes: readonly PlanNode[];
+  /** Of the cluster. */
+  readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
   readonly replicas: number;
   readonly limits: SplitLimits;
   readonly choices: Choices;
@@ -22,6 +24,8 @@ export function objectionTo({ by, limit, start, end }: Outgrown, shard: ShardFac
   if (shard.start !== textOf(start) || shard.end !== textOf(end)) return 'it has just been split';
   if ((now.choices.pins.get(shard.group) ?? now.choices.leaders.get(shard.group)) !== undefined)
     return 'it was placed by hand, and a new shard would not stay there. Release it, or split it by hand';
+  if (now.shards.length === 1 && now.members.voters.length < 3 && now.members.learners.length > 0)
+    return 'its shards would depend on a node that is only a learner now. Have three nodes vote, or split it by hand';
   if (by === 'size') return '';
   const nodes = now.nodes.filter(({ stays, isFit }) => stays && isFit).length;
   if (nodes <= now.replicas) return 'each node would still have all of it. Add nodes';

@@ -55,6 +55,7 @@ interface Wish {
   readonly done: Done;
   /** It is only to be judged. */
   readonly isTrial: boolean;
+  readonly isReady?: () => boolean;
 }
 
 /** What is asked of the leader, one after the other, and the voters that it adds by itself. */
@@ -68,9 +69,10 @@ export class Changes {
    * Is done when a committed record says so, and nothing is on its way any more.
    *
    * @param isWanted - false: whoever asked has gone, and it is forgotten unless it has begun
+   * @param isReady - asked at the moment when it would begin
    */
-  ask(change: Change | Placing, isWanted: () => boolean, done: Done): void {
-    this.#add({ change, isWanted, done, isTrial: false });
+  ask(change: Change | Placing, isWanted: () => boolean, done: Done, isReady = (): boolean => true): void {
+    this.#add({ change, isWanted, done, isReady, isTrial: false });
   }
 
   /** As `ask`, but nothing is changed: is done when it is known whether that would be refused. `done` may not ask at once. */
@@ -107,7 +109,7 @@ export class Changes {
       if (next !== null) return true;
       if (!wish.isWanted()) return false;
       const found = attempt(conf, wish, view);
-      if (found !== null && found !== conf && mayBegin(found)) next = found;
+      if (found !== null && found !== conf && mayBegin(found) && wish.isReady?.() !== false) next = found;
       return found !== conf;
     });
     if (next !== null) return next;

@@ -67,7 +67,8 @@ export class MemberDesk {
       else this.#reply(pending, outcome);
     };
     const change = (): void => {
-      host.changes.ask(request, isWanted, done);
+      // It may wait long for a newcomer. A first split meanwhile puts shards on the node that was found empty.
+      host.changes.ask(request, isWanted, done, () => !this.#takesAway(request) || !this.#placement.isUsed(request.id));
       host.group.wake();
     };
     if (this.#takesAway(request)) {

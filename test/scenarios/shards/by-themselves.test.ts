@@ -189,3 +189,38 @@ test('load makes no more than four shards for each node, be it on keys that are 
   assert.match(await remarksOf(store), /load has made 8 shards already/);
   assert.equal((await shardsOf(store)).length, 2 + 8);
 });
+
+test('a store with one voter does not come to depend on its learner', async () => {
+  await using store = await open(4710, 1);
+  await store.join();
+  await fill(store, '', 1.2);
+  await store.wait(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await shardsOf(store)).length, 1);
+  assert.match(await remarksOf(store), /only a learner/);
+});
+
+test('a node that is being replaced gives away the shards that a first split has made meanwhile', async () => {
+  await using store = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
+  for (let i = 0; i < 500; i++) await store.wait(store.client.put(numbered(i), randomBytes(8 * KiB)));
+  await store.wait(store.client.compact());
+  await store.pass(1_000);
+  const heir = await store.join();
+  const replaced = store.cluster.replace(1, heir);
+  await store.pass(300);
+  await store.wait(store.cluster.split(numbered(250)));
+  await store.wait(replaced);
+  await store.crash(1);
+  const client = await store.connect({ timeoutMs: 10_000 });
+  assert.ok((await store.wait(client.getMany([numbered(0), numbered(499)]))).every(Boolean));
+});
+
+test('the load of transactions over several shards splits their home', async () => {
+  await using store = await open(4711, 3);
+  await store.join();
+  await store.wait(store.cluster.split('m'));
+  await store.wait(store.cluster.setSplitLimits({ load: 750 }));
+  await load(store, 3 * AFTER_MS, () =>
+    store.client.transact([{ delete: 'a' }, { delete: `n${numbered(store.below(1_000))}` }]),
+  );
+  assert.ok((await shardsOf(store)).length > 2);
+});

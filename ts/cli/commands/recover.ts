@@ -45,6 +45,7 @@ const CONSEQUENCES = `
 This makes a new cluster out of this folder:
 - Writes that this replica had not received are lost, even if they were confirmed.
 - Writes that were never confirmed may appear.
+- Of the last transactions over several shards, a part may be missing. A backup has each one whole.
 - The other replicas of the old cluster cannot belong to the new one. Make sure that none of them runs.
 - Clients must connect anew.
 `;

@@ -34,7 +34,10 @@ export class ByLoad {
     const count = this.#meter.operations - this.#operations;
     const isOver = 1_000 * count > limit * (now - this.#since);
     const earlier = this.#earlier;
-    const later = this.#meter.take().filter(({ least, greatest }) => this.#has(least) && this.#has(greatest));
+    const later = this.#meter.take().flatMap((span) => {
+      const [least, greatest = least] = [span.least, span.greatest].filter(this.#has); // a transaction may reach into other shards
+      return least === undefined || greatest === undefined ? [] : { least, greatest };
+    });
     this.#since = now;
     this.#operations += count;
     this.#earlier = isOver ? later : [];
@@ -49,7 +52,9 @@ function verdictOf(earlier: readonly Span[], later: readonly Span[]): Verdict {
   const keys = earlier.flatMap(({ least, greatest }) => [least, greatest]).sort();
   const key = middleOf(keys.map((each) => ({ key: each, weight: 1 })));
   if (key === undefined)
-    return { why: 'most of the load is on one key. Spread it over several keys; if it is mostly read, read it stale' };
+    return {
+      why: 'most of the load is on one key, or one range that is scanned. Spread it over several keys; if it is mostly read, read it stale',
+    };
   const below = later.filter(({ greatest }) => greatest < key).length / later.length;
   const above = later.filter(({ least }) => least >= key).length / later.length;
   if (1 - below - above > CROSSING_MAX)

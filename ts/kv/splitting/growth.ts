@@ -10,6 +10,9 @@ import { ByLoad, PERIODS } from './by-load.js';
 import { BySize } from './by-size.js';
 import { keyOf, type Verdict } from './middle.js';
 
+/** Then it is read again all the same: it may have shrunk. */
+const REFUSALS_MAX = 100;
+
 /** What a leader knows of the size and load of its shard. It holds for one term, one range and one choice of limits. */
 export class Growth {
   readonly #context: KvContext;
@@ -23,6 +26,7 @@ export class Growth {
   readonly #unsplit = new Map<Excess['by'], Unsplit>();
   /** When a split by size was not granted, unless one may be by now. */
   #refusedAt: number | null = null;
+  #refusals = 0;
 
   constructor(context: KvContext, shard: Shard, { start, end }: GroupPlace) {
     const { group, meter } = shard;
@@ -69,7 +73,7 @@ export class Growth {
     const limit = this.#limits.size;
     if (this.#size === null || limit === null || !this.holds) return;
     const excess = { by: 'size', limit } as const;
-    const why = this.#refusedAt === null ? '' : await this.#ask(excess, '');
+    const why = this.#refusedAt === null || ++this.#refusals % REFUSALS_MAX === 0 ? '' : await this.#ask(excess, '');
     this.#refusedAt = this.#context.clock.now(); // also if it cannot be read
     if (why !== '' && !this.#unsplit.has('size')) return;
     const verdict = why === '' ? await this.#size.judge(this.#start, () => this.holds) : { why };

@@ -85,8 +85,9 @@ function outermost(keys: readonly Uint8Array[], side: number): string {
 const ofRead: Operations = (body) => decodeReadKeys(body).map((key) => (key.length > 0 ? [key] : []));
 
 const ofScan: Operations = (body) => {
-  const { first } = decodeScanRequest(body);
-  return [[first.length > 0 ? first : FIRST_KEY]];
+  const { first, end, reverse } = decodeScanRequest(body);
+  const start = reverse && end.length > 0 ? end : first;
+  return [[start.length > 0 ? start : FIRST_KEY]];
 };
 
 const ofWrite: Operations = (frame) => {
