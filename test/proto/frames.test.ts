@@ -247,7 +247,7 @@ test('results, in one pass', () => {
 
 test('results that do not add up are refused before one is handed out', () => {
   const wrong = [
-    { status: 6 },
+    { status: 7 },
     { count: 2, results: [{}] },
     { count: 1, results: [{ status: 9 }] },
     { count: 1, results: [{ valueLength: 3 }] },

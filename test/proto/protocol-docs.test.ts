@@ -27,7 +27,7 @@ function count(n: number): string {
 test('every kind of frame is in the table', () => {
   const named = [
     ...TEXT.matchAll(
-      /\| (\d+) \| (?:hello|users|watch|changes|write|read|scan|status|close view|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|view closed|leader \(unasked\)|error) /g,
+      /\| (\d+) \| (?:hello|cut|users|watch|changes|write|read|scan|status|close view|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|view closed|leader \(unasked\)|error) /g,
     ),
   ];
   const kinds = named.map((match) => Number(match[1]));
