@@ -6,16 +6,16 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { EntryReader } from '../proto/entries.js';
 import { FRAME, frameBody } from '../proto/frame.js';
-import { decodeReadKeys, decodeReadResult, READ_FLAG, type ReadScratch } from '../proto/read-batch.js';
+import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadScratch } from '../proto/read-batch.js';
 import type { Spares } from '../proto/scratch.js';
 import { malformed } from '../proto/table.js';
 import { Backoff } from './backoff.js';
 import { type Awaiting, isAboutReplica } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { mayRead, type ReadCall, type ReadPlace } from './read-call.js';
 import type { Shard } from './shards.js';
 import { Lane, Silence, type Traffic } from './traffic.js';
 import { keyEmpty, keyTooLarge, tooLarge } from './write-intake.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 /** Reads that differ in one of these cannot share a batch. */
 export interface ReadKind {
@@ -300,7 +300,8 @@ export class ReadPipeline implements ReadPlace {
       return;
     }
     this.#lastRefusal = error;
-    if (error.code === 'ERAFT_KEY_LENT' && batch.calls.length > 1) this.#divide(batch);
+    const isStale = batch.kind.consistency === CONSISTENCY.stale;
+    if (error.code === 'ERAFT_KEY_LENT' && (batch.calls.length > 1 || isStale)) this.#divide(batch);
     if (mayRead(error)) {
       if (isAboutReplica(error)) this.#parts.channel.fail(error);
       this.#backoff.wait(() => this.flush());
@@ -311,15 +312,16 @@ export class ReadPipeline implements ReadPlace {
     this.#parts.turn.touch();
   }
 
-  /** So that the others do not wait with the one whose key is away. */
+  /** So that the others do not wait with the one whose key is away. That one goes to the leader, where it has its turn. */
   #divide(batch: ReadBatch): void {
     this.#forget(batch);
     const reads = looseReads(batch).filter(({ call }) => !call.done);
-    for (const [i, { call, keys, kind }] of reads.entries()) {
+    const kind = batch.calls.length > 1 ? batch.kind : { ...batch.kind, consistency: CONSISTENCY.linearizable };
+    for (const [i, { call, keys }] of reads.entries()) {
       if (i % Math.ceil(reads.length / 8) === 0) this.#openNew(batch.shard, kind);
       this.put(batch.shard, call, keys, kind);
     }
-    this.#openNew(batch.shard, batch.kind);
+    this.#openNew(batch.shard, kind);
   }
 
   /** No wait is needed any more. */

@@ -148,6 +148,7 @@ async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, p
   parts.demandOpen();
   const { shards } = parts;
   const deadline = parts.clock.now() + plan.timeoutMs;
+  let { linearizable } = plan;
   for (;;) {
     const view = place.cut === undefined ? place.view : viewIn(place.cut, place.range, plan.reverse);
     const shard = view?.shard ?? shards.edgeOf(place.range, plan.reverse);
@@ -158,9 +159,14 @@ async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, p
       continue;
     }
     try {
-      return await askShard(parts, codec, plan, { ...place, view }, shard, deadline);
+      return await askShard(parts, codec, { ...plan, linearizable }, { ...place, view }, shard, deadline);
     } catch (error) {
-      if (!EraftError.is(error) || error.code !== 'ERAFT_NOT_HERE') throw error;
+      if (!EraftError.is(error)) throw error;
+      if (error.code === 'ERAFT_KEY_LENT' && !linearizable) {
+        linearizable = true; // at the leader it has its turn
+        continue;
+      }
+      if (error.code !== 'ERAFT_NOT_HERE') throw error;
       if (view !== undefined) throw snapshotLost();
       await shards.renewal(shard, PAGE, deadline, plan.signal);
     }
@@ -199,6 +205,7 @@ async function askShard<K, V>(
     group: shard.group,
     neighbour: place.view === undefined ? shard.neighbour : 0, // a view keeps its range
     what: PAGE,
+    final: linearizable ? undefined : 'ERAFT_KEY_LENT',
     deadline,
     signal: plan.signal,
     generation: place.view?.generation,

@@ -4,8 +4,8 @@ import { DEFAULT_GROUP } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
 import { aborted, Call } from './call.js';
 import { type Awaiting, type ChannelUser, isAboutReplica } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { mayRead, readExpired } from './read-call.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 export interface SingleOptions<T> {
   readonly frame: Uint8Array;
@@ -21,6 +21,8 @@ export interface SingleOptions<T> {
   readonly signal: AbortSignal | undefined;
   /** It means something to this generation of the channel only (a pinned view): else ERAFT_SNAPSHOT_LOST. */
   readonly generation: number | undefined;
+  /** After this refusal it is not sent again: its caller knows a better way. */
+  readonly final?: EraftError['code'] | undefined;
   /** @throws ERAFT_BAD_REQUEST for a malformed body */
   decode(body: Uint8Array): T;
   /** For an answer that nobody waits for any more. */
@@ -79,7 +81,7 @@ class SingleRequest<T> extends Call implements Awaiting {
   onRefused(error: EraftError): void {
     this.outstanding = false;
     this.#lastRefusal = error;
-    if (!mayRead(error)) {
+    if (!mayRead(error) || error.code === this.options.final) {
       this.#parts.pending.reject(this, error);
       return;
     }

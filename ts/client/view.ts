@@ -6,7 +6,7 @@ import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
-import { READ_FLAG } from '../proto/read-batch.js';
+import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { aborted, type PendingCalls } from './call.js';
 import { type Codec, codecOf } from './codec.js';
@@ -152,7 +152,8 @@ export class View<K, V> implements KeyValue<K, V> {
     const { consistency, minRevision } = readModeOf(o);
     const deadline = this.#deadlineOf(o);
     const call = new ReadCall(deadline, resolve, reject, want, this.#codec, given, keys.length);
-    const flags = want === 'existence' ? READ_FLAG.noValues : 0;
+    const together = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.together : 0;
+    const flags = want === 'existence' ? READ_FLAG.noValues : together;
     this.#parts.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 

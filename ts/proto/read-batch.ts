@@ -16,8 +16,11 @@ import { malformed, TableReader } from './table.js';
 
 /** `cut`: of the one whose id stands in place of the least revision. */
 export const CONSISTENCY = { linearizable: 0, stale: 1, cut: 2 } as const;
-/** `marks`: an absent entry has a number in place of a revision, which changes when its key is written. */
-export const READ_FLAG = { noValues: 1, marks: 2 } as const;
+/**
+ * `marks`: an absent entry has a number in place of a revision, which changes when its key is written. `together`: a stale read, too,
+ * is refused while one of its keys is lent.
+ */
+export const READ_FLAG = { noValues: 1, marks: 2, together: 4 } as const;
 
 const LENGTHS_AT = 48;
 const TWO_32 = 0x1_0000_0000;
@@ -102,7 +105,7 @@ export function decodeReadHead(body: Uint8Array): ReadHead {
   const consistency = table.u8(0);
   const flags = table.u8(1);
   if (consistency > CONSISTENCY.cut) throw malformed(`consistency ${consistency}`);
-  if (flags > (READ_FLAG.noValues | READ_FLAG.marks)) throw malformed(`read flags ${flags}`);
+  if (flags > (READ_FLAG.noValues | READ_FLAG.marks | READ_FLAG.together)) throw malformed(`read flags ${flags}`);
   const keys = table.vector(3, 4).count;
   table.vector(4, 1);
   return {

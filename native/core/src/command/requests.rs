@@ -9,6 +9,8 @@ use crate::generated::command::eraft::command as fbs;
 const NO_VALUES: u8 = 1;
 const LINEARIZABLE: u8 = 0;
 const MARKS: u8 = 2;
+/// The keys are to be of one moment, however stale. One that is lent may be behind the others.
+const TOGETHER: u8 = 4;
 /// The highest consistency.
 const OF_CUT: u8 = 2;
 
@@ -133,12 +135,15 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if !rest.is_empty() || sum != data.len() {
         return malformed("key lengths that do not add up to the data");
     }
-    if table.consistency() > OF_CUT || table.flags() & !(NO_VALUES | MARKS) != 0 {
+    if table.consistency() > OF_CUT || table.flags() & !(NO_VALUES | MARKS | TOGETHER) != 0 {
         return malformed("an unknown consistency or flag");
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
-        needs: needs(table.consistency(), table.min_revision()),
+        needs: match table.flags() & TOGETHER {
+            0 => needs(table.consistency(), table.min_revision()),
+            _ => u64::MAX,
+        },
         marks: table.flags() & MARKS != 0,
         cut: (table.consistency() == OF_CUT).then(|| table.min_revision()),
         system: table.system(),

@@ -81,10 +81,10 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
     if !plan.end.is_empty() && plan.first >= plan.end {
         return Ok((page, false));
     }
-    // A page is of the keys that it passes, and a view that is being pinned of all.
+    // A page is of the keys that it passes, and a view that is being pinned of all: it is of one moment, however stale.
     let demand_home = |first: &[u8], end: &[u8]| match plan.snapshot {
         PRESENT if place.loans.may_change_in(first, end, plan.needs) => Err(StoreError::Lent),
-        PIN if place.loans.may_change_in(plan.first, plan.end, plan.needs) => Err(StoreError::Lent),
+        PIN if place.loans.may_change_in(plan.first, plan.end, u64::MAX) => Err(StoreError::Lent),
         _ => Ok(()),
     };
     let page_bytes = plan

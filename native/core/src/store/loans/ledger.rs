@@ -133,7 +133,7 @@ impl Loans {
         self.may_change(key, u64::MAX)
     }
 
-    /// Is it lent, so that it may come back with a revision up to this one?
+    /// Is it lent, so that it may come back with a revision up to this one? Or is a part of its changes back?
     pub(in crate::store) fn may_change(&self, key: &[u8], revision: u64) -> bool {
         self.lent_before(revision)
             .any(|loan| loan.place_of(key).is_ok())
@@ -150,7 +150,7 @@ impl Loans {
     fn lent_before(&self, revision: u64) -> impl Iterator<Item = &Arc<Loan>> {
         self.lent
             .iter()
-            .filter(move |(name, _)| name.revision() < revision)
+            .filter(move |(name, loan)| name.revision() < revision || loan.stage > 0)
             .map(|(_, loan)| loan)
     }
 

@@ -1,0 +1,56 @@
+// The changes of transactions come back to a shard piece by piece, and in any order. Stale reads show a state that was all the same.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COMMAND } from '../../../ts/proto/command-batch.js';
+import { apart, holdUp, step } from './apart.js';
+import type { ShardedStore } from './store.js';
+
+const STALE = { consistency: 'stale' } as const;
+/** Two of these do not come back in one parcel. */
+const LARGE = 600_000;
+
+function delayLaterParcels(store: ShardedStore): void {
+  let returns = 0;
+  const isLater = (from: number, frame: Uint8Array): boolean => step(COMMAND.return)(from, frame) && returns++ > 0;
+  holdUp(store, [isLater], [300], Number.POSITIVE_INFINITY);
+}
+
+/** The first letters of keys 1 and 3, which are in one shard: by getMany, and by a scan. */
+function look(store: ShardedStore): Promise<string[]> {
+  const scan = async (): Promise<string> => {
+    let letters = '';
+    for await (const { value } of store.text.scan({ lt: '5', snapshot: true, ...STALE })) letters += value[0];
+    return letters;
+  };
+  const many = store.text.getMany(['1', '3'], STALE).then((found) => found.map((each) => each?.value[0]).join(''));
+  return store.wait(Promise.all([many, scan()]));
+}
+
+test('a stale getMany and a stale snapshot show no half of a transaction', async () => {
+  await using store = await apart(5401);
+  delayLaterParcels(store);
+  await store.wait(store.text.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE) }))));
+  await store.pass(150);
+  assert.deepEqual(await look(store), ['nn', 'nn']);
+});
+
+test('nor a transaction without the one that it depends on', async () => {
+  await using store = await apart(5402);
+  holdUp(store, [step(COMMAND.return)], [300]);
+  await store.wait(store.text.transact([...'17'].map((put) => ({ put, value: 'a' }))));
+  assert.ok(
+    (await store.wait(store.text.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] }))).ok,
+  );
+  await store.pass(150);
+  assert.deepEqual(await look(store), ['ab', 'ab']);
+});
+
+test('a stale get shows no value from the midst of a transaction', async () => {
+  await using store = await apart(5403);
+  await store.wait(store.text.put('1', 'x'.repeat(LARGE)));
+  delayLaterParcels(store);
+  const appends = [...'ab'].map((value) => ({ append: '1', value }));
+  await store.wait(store.text.transact([...appends, { put: '7', value: '' }]));
+  await store.pass(150);
+  assert.equal((await store.wait(store.text.get('1', STALE)))?.slice(-3), 'xab');
+});
