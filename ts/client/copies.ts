@@ -13,8 +13,8 @@ import {
 import { FRAME } from '../proto/frame.js';
 import type { CallOptions } from './key-value.js';
 import { demandOptions, signalOf, timeoutOf } from './options.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import type { SingleRequests } from './single-request.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 export interface CopyParts extends PipelineParts {
   readonly singles: SingleRequests;

@@ -12,13 +12,13 @@ import { codecOf } from './codec.js';
 import { backupStream, type CopyParts, compactEverywhere } from './copies.js';
 import type { CallOptions, Encoding } from './key-value.js';
 import type { Link, LinkLimits } from './link.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { ReadRouter } from './read-router.js';
 import { Shards } from './shards.js';
 import { SingleRequests } from './single-request.js';
 import { Turn } from './turn.js';
 import { LinkedUsers, type Users } from './users.js';
 import { closedError, View, type ViewParts } from './view.js';
-import type { PipelineParts } from './write-pipeline.js';
 import { WriteRouter } from './write-router.js';
 
 export interface LinkedOptions {

@@ -42,6 +42,13 @@ export class Pipelines<P extends Pipeline> {
     return pipeline;
   }
 
+  /** One more of this group, which `of` does not give. */
+  besides(shard: Shard): P {
+    const pipeline = this.#open(shard);
+    this.#busy.add(pipeline);
+    return pipeline;
+  }
+
   find(group: number): P | undefined {
     return this.#all.get(group);
   }
@@ -73,7 +80,7 @@ export class Pipelines<P extends Pipeline> {
         return;
       }
       pipeline.flush();
-      if (this.#all.size > 1 && pipeline.isQuiet) this.#rest(pipeline);
+      if ((this.#all.size > 1 || this.#all.get(pipeline.group) !== pipeline) && pipeline.isQuiet) this.#rest(pipeline);
       else served++;
     }
   }

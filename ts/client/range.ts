@@ -92,6 +92,10 @@ export function overlap(a: Range, b: Range): boolean {
   return !aEndsFirst && !bEndsFirst;
 }
 
+export function contains({ first, end }: Range, key: Uint8Array): boolean {
+  return compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
+}
+
 /** The part of a range that lies in `shard`, which has at least one of its ends. */
 export function partIn(range: Range, shard: Range): Range {
   const first = compareBytes(range.first, shard.first) >= 0 ? range.first : shard.first;

@@ -4,6 +4,7 @@ import { EraftError } from '../base/errors.js';
 import { ReadScratch } from '../proto/read-batch.js';
 import { Spares } from '../proto/scratch.js';
 import type { ChannelUser } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { Pipelines } from './pipelines.js';
 import type { ReadCall } from './read-call.js';
 import { type LooseRead, type ReadBacklog, type ReadKind, type ReadOwner, ReadPipeline } from './read-pipeline.js';
@@ -12,7 +13,6 @@ import type { SingleRequests } from './single-request.js';
 import { Traffic } from './traffic.js';
 import { PartCall } from './wide-read.js';
 import { WideReads } from './wide-reads.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 export interface ReadLimits {
   /** Keys that wait to be sent; more are refused with ERAFT_OVERLOADED. */

@@ -1,17 +1,23 @@
 // Opens a session in one group.
 import type { EraftError } from '../base/errors.js';
+import { drawSecret, registerFrame } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../proto/result-batch.js';
 import { malformed } from '../proto/table.js';
 import type { Awaiting } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
+import type { Shard } from './shards.js';
 import { WriteSession } from './write-session.js';
+
+const PATIENCE_MS_MIN = 1_000;
 
 /** A session that was registered in spite of an error is never used, and forgotten in time. */
 export type Registered = WriteSession | EraftError | 'not-here' | 'lost';
 
-/** Waits for the answer to `registerFrame(secret)`. */
-export function registration(secret: Uint8Array, then: (outcome: Registered) => void): Awaiting {
-  return {
+export function register(parts: PipelineParts, shard: Shard, then: (outcome: Registered) => void): void {
+  const { pending, turn, timeoutMs, channel } = parts;
+  const secret = drawSecret(parts.secretRandom);
+  const answer: Awaiting = {
     answerKind: FRAME.written,
     onAnswer(body) {
       const { status, firstRevision } = new ResultReader(body);
@@ -22,4 +28,7 @@ export function registration(secret: Uint8Array, then: (outcome: Registered) => 
     onRefused: (error) => then(error.code === 'ERAFT_NOT_HERE' ? 'not-here' : error),
     onLost: () => then('lost'),
   };
+  // Refused before the first call gives up, which then tells why; not so early that sessions are opened in vain.
+  const patienceMs = Math.min(timeoutMs, Math.max(PATIENCE_MS_MIN, pending.firstDeadline - turn.now()));
+  channel.send(registerFrame(secret), FRAME.write, shard.group, patienceMs, answer, shard.neighbour);
 }

@@ -16,9 +16,9 @@ import {
 import { Backoff } from './backoff.js';
 import { aborted, Call } from './call.js';
 import type { Awaiting, ChannelUser } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { EMPTY_RANGE, type Range } from './range.js';
 import { readExpired } from './read-call.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 export interface Shard extends Range {
   readonly group: number;

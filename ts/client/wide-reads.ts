@@ -4,6 +4,7 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { OpenCut } from './cut.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import type { Range } from './range.js';
 import { mayRead, type ReadCall } from './read-call.js';
 import type { ReadKind } from './read-pipeline.js';
@@ -12,7 +13,6 @@ import type { Shards } from './shards.js';
 import type { SingleRequests } from './single-request.js';
 import { type Sight, type WideParts, WideRead } from './wide-read.js';
 import { tooLarge } from './write-intake.js';
-import type { PipelineParts } from './write-pipeline.js';
 
 /** The first round needs neither a majority nor values. */
 const GLANCE: ReadKind = {

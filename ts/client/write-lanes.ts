@@ -3,13 +3,13 @@
 // SAFETY: the writes to a key keep their order, although they take different ways.
 // Claim:   a write is given to a pipeline only when each earlier one with one of its keys is answered, or is in that same pipeline.
 //          That a caller has given up is no answer.
-// Why:     what is in a lane or waits is known by its keys. Plain writes are too many for that: a write enters a lane when all earlier
+// Why:     what is in a lane, is set aside or waits is known by its keys. Plain writes are too many for that: a write enters a lane when all earlier
 //          plain ones to its shards are answered. Keys with the same hash count as one, which only adds order.
 // Checked: test/scenarios/shards/transaction-order.test.ts
 import type { Bytes } from '../base/bytes.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { Pipelines } from './pipelines.js';
-import { overlap, type Range } from './range.js';
+import { contains, overlap, type Range } from './range.js';
 import type { Shard, Shards } from './shards.js';
 import type { WriteCall } from './write-call.js';
 import type { Command } from './write-intake.js';
@@ -71,6 +71,8 @@ export class WriteLanes {
   readonly #waitingKeys = new Set<number>();
   readonly #waitingShards = new Map<number, Shard>();
   #waitingRanges: Range[] = [];
+  /** Deletions in pipelines that are set aside. */
+  readonly #asideRanges = new Map<WriteCall, Range>();
   /** Until when, by group. */
   readonly #apart = new Map<number, number>();
 
@@ -82,21 +84,23 @@ export class WriteLanes {
 
   /** Must plain writes ask here? */
   get isInUse(): boolean {
-    return this.#placed.length > 0 || this.hasWaiting;
+    return this.#placed.length + this.#asideRanges.size > 0 || this.hasWaiting;
   }
 
   get hasWaiting(): boolean {
     return this.#waitingKeys.size + this.#waitingRanges.length > 0;
   }
 
-  /** The lane that this write has to take. */
+  /** The lane that this write has to take. `alone`: a plain pipeline that is set aside from the start. */
   wayOf(
     call: WriteCall,
+    commands: readonly Command[],
     { hashes, shards, home }: Footprint,
-    kind: number,
     now: number,
-  ): WritePipeline | 'plain' | 'wait' {
-    if (this.#waitingRanges.some((range) => shards.some((shard) => overlap(range, shard)))) return 'wait';
+  ): WritePipeline | 'plain' | 'alone' | 'wait' {
+    const kind = commands[0]?.kind ?? 0;
+    const isDeleted = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
+    if (this.#ranges.some(isDeleted)) return 'wait';
     const lane = this.#laneBefore(hashes);
     if (lane === 'wait') return lane;
     const apart =
@@ -105,9 +109,15 @@ export class WriteLanes {
       const siding = this.#sidings.of(apart ?? home);
       return (lane ?? siding) === siding ? siding : 'wait';
     }
+    if (call.isHeldUp) return lane === undefined ? 'alone' : 'wait';
     if (lane === undefined) return shards.length > 1 ? this.#lanes.of(apart ?? home) : 'plain';
     if (lane.silence.isLong(now) || (apart !== undefined && apart.group !== lane.group)) return 'wait';
     return shards.length > 1 || this.#follows(hashes, kind) ? lane : 'wait';
+  }
+
+  /** Of earlier deletions that are in no plain pipeline. */
+  get #ranges(): readonly Range[] {
+    return this.#asideRanges.size === 0 ? this.#waitingRanges : [...this.#waitingRanges, ...this.#asideRanges.values()];
   }
 
   /** The one that has the earlier writes to these keys. */
@@ -117,7 +127,7 @@ export class WriteLanes {
       if (this.#waitingKeys.has(hash)) return 'wait';
       const before = this.#openOf(hash)?.at(-1);
       if (before === undefined) continue;
-      if (before.call.done || before.lane !== (lane ?? before.lane)) return 'wait';
+      if (before.call.done || before.lane.isAside || before.lane !== (lane ?? before.lane)) return 'wait';
       lane = before.lane;
     }
     return lane;
@@ -150,6 +160,20 @@ export class WriteLanes {
     this.#note({ hashes, shards, home, call, lane });
   }
 
+  /** Later writes with one of its keys wait until it is answered. */
+  noteAside(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
+    const { deletion } = call.shape;
+    if (deletion === undefined) this.#note({ ...footprint, call, lane: pipeline });
+    else this.#asideRanges.set(call, deletion.rest);
+  }
+
+  /** False: it is none of the lanes. Their writes are noted already. */
+  end(pipeline: WritePipeline): boolean {
+    const lanes = [this.#lanes, this.#sidings].find((each) => each.find(pipeline.group) === pipeline);
+    lanes?.end(pipeline);
+    return lanes !== undefined;
+  }
+
   #note(placed: Placed): void {
     this.#placed.push(placed);
     for (const hash of placed.hashes) if (!this.#byKey.get(hash)?.push(placed)) this.#byKey.set(hash, [placed]);
@@ -161,14 +185,16 @@ export class WriteLanes {
     for (const shard of shards) this.#waitingShards.set(shard.group, shard);
   }
 
-  /** Must a deletion in this shard wait? Then later writes there wait behind it. */
-  holdsDeletion(shard: Shard): boolean {
-    const meets = (ranges: Iterable<Range>): boolean => [...ranges].some((range) => overlap(range, shard));
-    if (meets(this.#waitingRanges)) return true;
-    const waits =
-      meets(this.#waitingShards.values()) || this.#placed.some(({ call, shards }) => call.isOpen && meets(shards));
-    if (waits) this.#waitingRanges.push(shard);
-    return waits;
+  /** Must a deletion of this part of a shard wait? Of other writes only their shards are known. */
+  holdsDeletion(part: Range, order: number): boolean {
+    const meets = (ranges: Iterable<Range>): boolean => [...ranges].some((range) => overlap(range, part));
+    if (meets(this.#ranges) || meets(this.#waitingShards.values())) return true;
+    return this.#placed.some(({ call, shards }) => call.order < order && call.isOpen && meets(shards));
+  }
+
+  /** Later writes to its range wait behind it. */
+  noteWaitingDeletion(range: Range): void {
+    this.#waitingRanges.push(range);
   }
 
   /** All that wait are about to ask anew, in order. */
@@ -182,12 +208,14 @@ export class WriteLanes {
   takeBack(loose: readonly LooseWrite[], group: number, now: number): LooseWrite[] {
     const calls = new Set(loose.map(({ call }) => call));
     this.#keep(this.#placed.filter(({ call }) => call.isOpen && !calls.has(call)));
+    for (const call of calls) this.#asideRanges.delete(call);
     if (group !== 0) this.#apart.set(group, now + APART_MS);
     return loose.map(({ call, commands }) => ({ call, commands: withWidth(commands, 0) }));
   }
 
   /** Forgets what is answered, when that is worth it. */
   sweep(): void {
+    for (const call of this.#asideRanges.keys()) if (!call.isOpen) this.#asideRanges.delete(call);
     if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => call.isOpen));
   }
 

@@ -51,6 +51,12 @@ export interface LooseWrite {
   readonly commands: readonly DecodedCommand[];
 }
 
+/** @param calls - those that `frame` was sealed with */
+export function looseWrites(frame: Buffer, calls: readonly WriteCall[]): LooseWrite[] {
+  const commands = decodeCommands(frameBody(frame));
+  return calls.map((call) => ({ call, commands: commands.slice(call.headersFrom, call.headersFrom + call.headers) }));
+}
+
 /** The calls of one future batch. Its commands stand in a scratch while it is open, in a frame once it was sealed. */
 export class WriteParcel implements WritePlace {
   readonly #queue: WriteQueue;
@@ -131,12 +137,7 @@ export class WriteParcel implements WritePlace {
   /** The calls that still want an answer, each by itself. What they ask for stays in the memory of this parcel. */
   dissolve(): LooseWrite[] {
     const frame = this.seal();
-    if (frame === undefined) return [];
-    const commands = decodeCommands(frameBody(frame));
-    return this.calls.map((call) => ({
-      call,
-      commands: commands.slice(call.headersFrom, call.headersFrom + call.headers),
-    }));
+    return frame === undefined ? [] : looseWrites(frame, this.calls);
   }
 
   /** A parcel of one call of this sealed one. */

@@ -11,39 +11,24 @@
 //          in the session need it. The other way, a new session at each time-out, would leave every write behind it in doubt.
 // Rests:   `not-applied` from a replica is a promise about the copy that it answers (docs/protocol.md, "Errors").
 // Checked: test/client/exactly-once.test.ts, against a model of the log with lost, doubled and late copies.
-import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { drawSecret, registerFrame, stampSession } from '../proto/command-batch.js';
+import { stampSession } from '../proto/command-batch.js';
 import { FRAME } from '../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../proto/result-batch.js';
 import { malformed } from '../proto/table.js';
 import { Backoff } from './backoff.js';
-import type { PendingCalls } from './call.js';
-import { type Channel, isAboutReplica } from './channel.js';
-import { registration } from './registration.js';
+import { isAboutReplica } from './channel.js';
+import type { PipelineParts } from './pipeline-parts.js';
+import { register } from './registration.js';
 import { SendWindow } from './send-window.js';
 import type { Shard } from './shards.js';
 import { Lane, Silence, type Traffic } from './traffic.js';
-import type { Turn } from './turn.js';
 import type { WriteCall } from './write-call.js';
 import { type Command, WriteIntake } from './write-intake.js';
 import { type Backlog, firstOrderOf, type LooseWrite, type WriteParcel, WriteQueue } from './write-parcel.js';
-import { type BatchOwner, WriteBatch, WriteSession, WriteSessions } from './write-session.js';
+import { type BatchOwner, WriteBatch, WriteSession, WriteSessions, writesOf } from './write-session.js';
 import { blame, settleApplied, settleForgotten } from './write-settle.js';
-
-export interface PipelineParts {
-  readonly channel: Channel;
-  readonly pending: PendingCalls;
-  readonly turn: Turn;
-  /** For waits between attempts. */
-  readonly clock: Clock;
-  readonly random: Random;
-  /** Chance for secrets; undefined: that of the operating system. */
-  readonly secretRandom?: Random | undefined;
-  /** How long a frame waits at a replica when no caller waits for it any more. */
-  readonly timeoutMs: number;
-}
 
 /** Who knows the other groups: the router. */
 export interface PipelineOwner {
@@ -53,16 +38,18 @@ export interface PipelineOwner {
   notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void;
   /** The keys of `group` cannot be had for wide writes; 0: those of single calls. Nothing of `loose` was applied, or will be. */
   heldUpBy(group: number, loose: readonly LooseWrite[]): void;
+  /** It has a batch in doubt that a lent key holds up, perhaps for long. `open`: all that may still be applied in it. */
+  setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void;
   /** A deletion has done its part here, and there are more. */
   goOn(deletion: WriteCall): void;
 }
-
-const REGISTRATION_MS_MIN = 1_000;
 
 export class WritePipeline implements BatchOwner {
   /** The range by which calls were sorted to this group. */
   shard: Shard;
   readonly silence = new Silence();
+  /** It gets no further writes: those with one of its keys wait, the others go by another pipeline. */
+  isAside = false;
   readonly #parts: PipelineParts;
   readonly #owner: PipelineOwner;
   readonly #queue: WriteQueue;
@@ -73,6 +60,8 @@ export class WritePipeline implements BatchOwner {
   readonly #lane: Lane;
   readonly #sessions = new WriteSessions();
   #registering = false;
+  /** Some of the queue was called when an earlier batch, now of a retired session, was still to go first. */
+  #mayOvertake = false;
   #lastRefusal: EraftError | undefined;
 
   constructor(parts: PipelineParts, owner: PipelineOwner, shard: Shard) {
@@ -121,6 +110,8 @@ export class WritePipeline implements BatchOwner {
     for (const session of this.#sessions.retired) this.#repeat(session);
     if (this.#sessions.current !== undefined) this.#repeat(this.#sessions.current);
     const mustWait = this.#sessions.hasOldCalls;
+    if (mustWait) this.#mayOvertake = true;
+    else if (this.#mayOvertake) this.#sortAnew();
     while (!this.#queue.isEmpty && this.#hasRoom() && channel.isUp && !this.#backoff.waiting) {
       if (this.#sessions.current === undefined) {
         this.#register();
@@ -136,6 +127,12 @@ export class WritePipeline implements BatchOwner {
     }
   }
 
+  /** The callers of what is left in retired sessions have given up, which is no answer: the router knows who must wait on. */
+  #sortAnew(): void {
+    this.#mayOvertake = false;
+    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.heldUpBy(0, this.#queue.dissolve());
+  }
+
   #hasRoom(): boolean {
     return this.#window.admits(this.#lane.bytes) && this.#lane.hasRoom;
   }
@@ -148,21 +145,10 @@ export class WritePipeline implements BatchOwner {
     this.#send(batch);
   }
 
-  /** Sends again, in order, what is neither answered nor on its way. */
   #repeat(session: WriteSession): void {
     if (session.batches.every(({ outstanding }) => outstanding)) return;
-    let earlierOutstanding = false;
-    let repeated = false;
-    for (const batch of [...session.batches]) {
-      if (batch.left) continue;
-      if (batch.outstanding) {
-        earlierOutstanding = true;
-        continue;
-      }
-      // Behind a gap it would only meet the same gap, unless what fills it goes right before.
-      if (batch.gap && earlierOutstanding && !repeated) continue;
+    for (const batch of session.toRepeat()) {
       if (!this.#hasRoom() || !this.#parts.channel.isUp) return;
-      repeated = true;
       this.#send(batch);
     }
   }
@@ -173,18 +159,11 @@ export class WritePipeline implements BatchOwner {
     batch.gap = false;
     batch.sentAt = turn.now();
     this.#lane.enter(batch.frame.length);
-    let deadline = 0;
-    for (const call of batch.parcel.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
+    const { deadline } = batch;
     const patienceMs = deadline === 0 ? this.#parts.timeoutMs : deadline - turn.now();
     // Only the log knows what became of a batch in doubt: no node is to refuse it on its way there.
-    channel.send(
-      batch.frame,
-      FRAME.write,
-      this.group,
-      patienceMs,
-      batch,
-      batch.maybeProposed ? 0 : batch.shard.neighbour,
-    );
+    const neighbour = batch.maybeProposed ? 0 : batch.shard.neighbour;
+    channel.send(batch.frame, FRAME.write, this.group, patienceMs, batch, neighbour);
   }
 
   // Answers. Each may be about a batch that left its session.
@@ -192,8 +171,7 @@ export class WritePipeline implements BatchOwner {
   onBatchAnswer(batch: WriteBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
     if (result.status === BATCH_STATUS.heldUp) {
-      batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'a transaction over several shards holds some of the keys'));
-      if (!batch.left && batch.certainlyNotProposed && blame(batch, result)) this.#onHeldUp(batch, 0);
+      this.#onKeyLent(batch, result);
       return;
     }
     const commands = batch.parcel.calls.length;
@@ -273,9 +251,22 @@ export class WritePipeline implements BatchOwner {
     }
   }
 
+  #onKeyLent(batch: WriteBatch, result: ResultReader): void {
+    batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'a transaction over several shards holds some of the keys'));
+    if (batch.left) return;
+    if (batch.certainlyNotProposed) {
+      if (blame(batch, result)) this.#onHeldUp(batch, 0);
+    } else if (!this.isAside) this.#owner.setAside(this, this.#sessions.batches.flatMap(writesOf));
+  }
+
+  /** What it has not sent yet. */
+  takeQueued(): LooseWrite[] {
+    return this.#queue.dissolve();
+  }
+
   /** Later writes are not to wait behind it for keys that they may not need. */
   #onHeldUp(batch: WriteBatch, group: number): void {
-    this.#sessions.retire(batch.session);
+    this.#retire(batch.session);
     this.#pause(undefined);
     this.#owner.heldUpBy(group, batch.certainlyNotProposed ? this.#dissolveFrom(batch) : []);
   }
@@ -293,6 +284,7 @@ export class WritePipeline implements BatchOwner {
   #onGap(batch: WriteBatch): void {
     batch.gap = true;
     if (batch.session.dead) this.#onSessionUnknown(batch);
+    else if (this.isAside && batch.certainlyNotProposed) this.#owner.heldUpBy(0, this.#dissolveFrom(batch));
     else if (batch.session.batches[0] === batch) this.#pause(undefined);
     else this.#parts.turn.touch();
   }
@@ -311,7 +303,7 @@ export class WritePipeline implements BatchOwner {
   #onSessionUnknown(batch: WriteBatch): void {
     const { session } = batch;
     session.dead = true;
-    this.#sessions.retire(session);
+    this.#retire(session);
     const certain = session.batches.find((other) => other.certainlyNotProposed);
     if (certain !== undefined) this.#leaveSession(certain);
     const expired = new EraftError(
@@ -333,7 +325,12 @@ export class WritePipeline implements BatchOwner {
   #leaveSession(from: WriteBatch): void {
     const { session } = from;
     for (const batch of session.cut(from)) this.#queue.putBack(batch.parcel);
+    this.#retire(session);
+  }
+
+  #retire(session: WriteSession): void {
     this.#sessions.retire(session);
+    this.#mayOvertake = true;
   }
 
   withdrawFromBatch(batch: WriteBatch, call: WriteCall): Outcome {
@@ -354,8 +351,7 @@ export class WritePipeline implements BatchOwner {
     this.#registering = true;
     this.#lane.enter(0);
     const { shard } = this;
-    const secret = drawSecret(this.#parts.secretRandom);
-    const answer = registration(secret, (outcome) => {
+    register(this.#parts, shard, (outcome) => {
       this.#registering = false;
       this.#lane.leave(0);
       if (outcome === 'not-here') this.#owner.notHere(this, shard, this.#queue.dissolve());
@@ -367,10 +363,6 @@ export class WritePipeline implements BatchOwner {
         this.#pause(outcome);
       }
     });
-    // Refused before the first call gives up, which then tells why; not so early that sessions are opened in vain.
-    const { pending, turn, timeoutMs, channel } = this.#parts;
-    const patienceMs = Math.min(timeoutMs, Math.max(REGISTRATION_MS_MIN, pending.firstDeadline - turn.now()));
-    channel.send(registerFrame(secret), FRAME.write, this.group, patienceMs, answer, shard.neighbour);
   }
 
   // The link.

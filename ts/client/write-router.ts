@@ -11,15 +11,16 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { ChannelUser } from './channel.js';
 import type { Deletion } from './deletion.js';
+import type { PipelineParts } from './pipeline-parts.js';
 import { Pipelines } from './pipelines.js';
-import { EMPTY_RANGE, overlap } from './range.js';
+import { EMPTY_RANGE, overlap, partIn } from './range.js';
 import type { Shard, Shards } from './shards.js';
 import { Traffic } from './traffic.js';
 import type { WriteCall } from './write-call.js';
 import type { Command } from './write-intake.js';
-import { footprintOf, WriteLanes } from './write-lanes.js';
+import { type Footprint, footprintOf, WriteLanes } from './write-lanes.js';
 import { Backlog, type LooseWrite } from './write-parcel.js';
-import { type PipelineOwner, type PipelineParts, WritePipeline } from './write-pipeline.js';
+import { type PipelineOwner, WritePipeline } from './write-pipeline.js';
 import { WaitingWrites } from './write-waiting.js';
 
 export interface WriteLimits {
@@ -101,8 +102,15 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   #placeDeletion(call: WriteCall, deletion: Deletion, isCrowded: boolean): boolean {
     const shard = this.#shards.only ?? this.#shards.edgeOf(deletion.rest, deletion.reverse);
     deletion.enter(shard);
-    const isPlaced =
-      !this.#lanes.holdsDeletion(shard) && this.#placeIn(shard, call, [deletion.commandIn(shard)], isCrowded);
+    const commands = [deletion.commandIn(shard)];
+    const goesAlone = call.isHeldUp && this.#shards.only === undefined;
+    const isHeld =
+      this.#lanes.holdsDeletion(partIn(deletion.rest, shard), call.order) ||
+      (goesAlone && this.#isBehindPlain(shard, call.order));
+    let isPlaced = !isHeld;
+    if (isHeld) this.#lanes.noteWaitingDeletion(deletion.rest);
+    else if (goesAlone) this.#placeAlone(call, commands, { hashes: [], shards: [shard], home: shard });
+    else isPlaced = this.#placeIn(shard, call, commands, isCrowded);
     if (deletion.beyond !== EMPTY_RANGE) this.#deletions.set(call, deletion);
     else this.#deletions.delete(call);
     return isPlaced;
@@ -111,15 +119,26 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   /** It may be wide, or have to follow a write that is. */
   #placeByKeys(call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
     const [footprint, now] = [footprintOf(this.#shards, commands), this.#parts.turn.now()];
-    const way = this.#lanes.wayOf(call, footprint, commands[0]?.kind ?? 0, now);
+    const way = this.#lanes.wayOf(call, commands, footprint, now);
     if (way === 'plain') return this.#placeIn(footprint.home, call, commands, isCrowded);
     if (way === 'wait' || footprint.shards.some((shard) => this.#isBehindPlain(shard, call.order))) {
       this.#lanes.noteWaiting(footprint);
       return false;
     }
-    way.silence.admit(way, now, isCrowded);
-    this.#lanes.put(way, call, commands, footprint);
+    if (way === 'alone') this.#placeAlone(call, commands, footprint);
+    else {
+      way.silence.admit(way, now, isCrowded);
+      this.#lanes.put(way, call, commands, footprint);
+    }
     return true;
+  }
+
+  /** It has met a key that stays lent, and can take no lane. */
+  #placeAlone(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
+    const pipeline = this.#pipelines.besides(footprint.home);
+    pipeline.isAside = true;
+    pipeline.put(call, commands);
+    this.#lanes.noteAside(pipeline, call, footprint);
   }
 
   #isBehindPlain(shard: Shard, order: number): boolean {
@@ -202,22 +221,41 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
 
   notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void {
     this.#changing.add(from);
-    this.#waiting.takeBack(loose);
+    this.#takeBack(loose);
     this.#mayGoOn = true;
     this.#shards.doubt(shard);
     this.#parts.turn.touch();
   }
 
   heldUpBy(group: number, loose: readonly LooseWrite[]): void {
-    this.#waiting.takeBack(this.#lanes.takeBack(loose, group, this.#parts.turn.now()));
+    this.#takeBack(loose, group);
     this.#mayGoOn = true;
     this.#sort(); // now: a new call must not come before them
     this.#shards.askOnce(); // it may be of a split that this client has not heard of
     this.#parts.turn.touch();
   }
 
+  setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void {
+    if (this.#shards.only !== undefined) {
+      this.#shards.askOnce(); // there are others, or no key would be lent
+      return;
+    }
+    pipeline.isAside = true;
+    if (!this.#lanes.end(pipeline)) {
+      this.#pipelines.end(pipeline);
+      this.#firstPlain.clear();
+      for (const { call, commands } of open) this.#lanes.noteAside(pipeline, call, footprintOf(this.#shards, commands));
+    }
+    this.heldUpBy(0, pipeline.takeQueued());
+  }
+
+  #takeBack(loose: readonly LooseWrite[], obstacle = 0): void {
+    this.#waiting.takeBack(this.#lanes.takeBack(loose, obstacle, this.#parts.turn.now()));
+  }
+
   goOn(deletion: WriteCall): void {
-    this.#waiting.takeBack([{ call: deletion, commands: [] }]);
+    deletion.isHeldUp = false;
+    this.#takeBack([{ call: deletion, commands: [] }]);
     this.#mayGoOn = true;
     this.#parts.turn.touch();
   }

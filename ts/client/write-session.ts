@@ -5,7 +5,7 @@ import { FRAME } from '../proto/frame.js';
 import type { Awaiting } from './channel.js';
 import type { Shard } from './shards.js';
 import type { WriteCall, WritePlace } from './write-call.js';
-import type { WriteParcel } from './write-parcel.js';
+import { type LooseWrite, looseWrites, type WriteParcel } from './write-parcel.js';
 
 /** Who decides about batches: the pipeline. */
 export interface BatchOwner {
@@ -62,6 +62,13 @@ export class WriteBatch implements Awaiting, WritePlace {
     return this.parcel.calls.some((call) => !call.done);
   }
 
+  /** Of the caller who waits longest; 0: nobody waits. */
+  get deadline(): number {
+    let deadline = 0;
+    for (const call of this.parcel.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
+    return deadline;
+  }
+
   get lastRefusal(): EraftError | undefined {
     return this.#owner.lastRefusal;
   }
@@ -84,6 +91,11 @@ export class WriteBatch implements Awaiting, WritePlace {
     this.maybeProposed = true;
     this.#owner.onBatchLost(this);
   }
+}
+
+/** All of them, whether their callers still wait or not. */
+export function writesOf({ frame, parcel }: WriteBatch): LooseWrite[] {
+  return looseWrites(frame, parcel.calls);
 }
 
 /** A registered session. Batches are applied in sequence, without gaps; so one that never arrives holds back all behind it. */
@@ -115,6 +127,23 @@ export class WriteSession implements SessionName {
   /** Somebody waits for a result of it. */
   get isAwaited(): boolean {
     return this.batches.some((batch) => batch.isAwaited);
+  }
+
+  /** What is neither answered nor on its way, in order. Each is to be sent before the next one is asked for. */
+  *toRepeat(): Iterable<WriteBatch> {
+    let earlierOutstanding = false;
+    let repeated = false;
+    for (const batch of [...this.batches]) {
+      if (batch.left) continue;
+      if (batch.outstanding) {
+        earlierOutstanding = true;
+        continue;
+      }
+      // Behind a gap it would only meet the same gap, unless what fills it goes right before.
+      if (batch.gap && earlierOutstanding && !repeated) continue;
+      repeated = true;
+      yield batch;
+    }
   }
 
   remove(batch: WriteBatch): void {

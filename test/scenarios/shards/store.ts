@@ -140,6 +140,11 @@ export class ShardedStore implements AsyncDisposable {
     for (const { id } of this.sim.replicas) this.#network.cut(id, ids);
   }
 
+  /** Breaks the connections of the client that was made as this one, from 1 on. */
+  reset(client: number): void {
+    this.#network.reset(client);
+  }
+
   get client(): Client {
     assert.ok(this.#client !== null);
     return this.#client;
