@@ -1,6 +1,10 @@
 // Several shards at one moment, in real time.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
+import { Store } from '../../ts/index.js';
 import { checkStairs, climb, many, scanned, THREE } from '../scenarios/shards/moments.js';
+import { withFolder } from './folder.js';
 import { storesTest } from './stores.js';
 
 storesTest('a shared store and Level read several shards at one moment', async (open, dir) => {
@@ -23,3 +27,29 @@ storesTest('a shared store and Level read several shards at one moment', async (
     await level.close();
   }
 });
+
+for (const splits of ['', 'b']) {
+  test(`a snapshot scan that is aborted and forgotten gives its view back; splits: "${splits}"`, () =>
+    withFolder(async (dir) => {
+      await using store = await Store.open({ dir, storage: { viewsMax: 2 } });
+      for (const key of splits) await store.cluster.split(key);
+      await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
+      for (let i = 0; i < 6; i++) {
+        const abort = new AbortController();
+        await store.scan({ snapshot: true, pageBytes: 1, signal: abort.signal })[Symbol.asyncIterator]().next();
+        abort.abort();
+      }
+    }));
+}
+
+test('conditions that fail on more than an answer holds say that nothing was changed', () =>
+  withFolder(async (dir) => {
+    await using store = await Store.open({ dir });
+    const keys = [...'abcde'];
+    for (const key of keys) await store.put(key, new Uint8Array(1024 * 1024));
+    const when = keys.map((key) => ({ key, exists: false }));
+    await assert.rejects(store.transact([{ delete: 'a' }], { when }), {
+      code: 'ERAFT_FRAME_TOO_LARGE',
+      outcome: 'not-applied',
+    });
+  }));

@@ -71,6 +71,18 @@ test('places of readers that went away are given to others', async () => {
   assert.ok((await part(sim, leader, { backup: 1, part: 1 })) instanceof Buffer, 'one that is read goes on');
 });
 
+test('a reader that has taken all places and fallen silent keeps one', async () => {
+  await using sim = await Simulation.start({ seed: 305 });
+  const leader = sim.untilLeader();
+  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  const frozen = { alive: true };
+  for (let backup = 1; backup <= 8; backup++) await part(sim, leader, { backup, part: 0 }, frozen);
+  assert.equal(await part(sim, leader, { backup: 9, part: 0 }), 'ERAFT_OVERLOADED');
+  sim.run(2_100);
+  assert.ok((await part(sim, leader, { backup: 9, part: 0 })) instanceof Buffer);
+  assert.equal(await part(sim, leader, { backup: 2, part: 1 }), 'ERAFT_SNAPSHOT_LOST');
+});
+
 test('replicas that are there make snapshots on request; one that is away is named', async () => {
   await using sim = await Simulation.start({ seed: 302 });
   const asker = new Asker(sim);

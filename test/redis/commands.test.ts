@@ -169,3 +169,16 @@ doorTest('MGET and EXISTS see several shards at one moment', async ({ redis, ano
   }
   await moved;
 });
+
+doorTest(
+  'a script that is run again finds the same time; too many keys are refused for good',
+  async ({ redis, store }) => {
+    await store.cluster.split('m');
+    const dated =
+      "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
+    await redis.eval(dated, 0);
+    assert.equal(await redis.dbsize(), 2);
+    const pairs = Array.from({ length: 17_000 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
+    await assert.rejects(redis.mset(pairs.flat()), /CROSSSLOT more than 16000 keys/);
+  },
+);

@@ -1,6 +1,7 @@
 // /v1/cluster/shards over a real replica, on both fronts.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { EraftError } from '../../ts/base/errors.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { TEST_MS } from '../embed/folder.js';
 import { FRONTS, httpJson } from './fronts.js';
@@ -58,12 +59,21 @@ for (const kind of FRONTS) {
         { httpRequestsMax: 1, httpDownloadsMax: 1 },
       ));
 
+    test('a backup waits for a shard that is away no longer than its timeout', (t) =>
+      withServed(kind, async ({ server: { port }, replica }) => {
+        t.mock.method(replica.service, 'backup', async function* (goOn: () => boolean) {
+          while (goOn()) await new Promise(setImmediate);
+          yield await Promise.reject(new EraftError('ERAFT_UNAVAILABLE', 'shard 3 has no leader'));
+        });
+        assert.equal((await httpJson(port, '/v1/snapshot?timeout=500')).status, 503);
+      }));
+
     test('what cannot be is refused, and says why', () =>
       withServed(kind, async ({ server: { port } }) => {
         const wrong: readonly (readonly [string, string, RegExp])[] = [
           ['GET', 'at=7', /configuration 7 is not kept/],
           ['GET', 'at=0', /at must be a whole number/],
-          ['POST', 'op=join', /op must be split, move, lead, release or replicas/],
+          ['POST', 'op=join', /op must be split, move, lead, release, replicas or limits/],
           ['POST', 'op=split', /the parameter key is missing/],
           ['POST', 'op=move&id=1', /the parameter nodes is missing/],
           ['POST', 'op=move&id=1&nodes=1,b', /each of nodes must be a whole number/],

@@ -51,10 +51,11 @@ export class Deletion {
     return this.rest === EMPTY_RANGE;
   }
 
-  /** The same error, when that says that nothing was deleted, and other shards have. */
+  /** The error of one shard, and what the others have deleted before. */
   honest(error: unknown): unknown {
-    if (this.count === 0 || !EraftError.is(error) || error.outcome !== 'not-applied') return error;
-    const text = `the range was deleted in part, ${this.count} keys, before this was met: ${error.message}`;
-    return new EraftError('ERAFT_OUTCOME_UNKNOWN', text, { cause: error });
+    if (this.count === 0 || !EraftError.is(error)) return error;
+    const text = `the range was deleted in part, ${this.count} keys; call again to delete the rest. The next shard: ${error.message}`;
+    if (error.code === 'ERAFT_TIMEOUT') return new EraftError(error.code, text, { cause: error.cause });
+    return error.outcome === 'not-applied' ? new EraftError('ERAFT_OUTCOME_UNKNOWN', text, { cause: error }) : error;
   }
 }

@@ -87,6 +87,15 @@ export async function* scanPages<K, V>(
   const { reverse } = plan;
   const place: Place = { range: plan.range, limit: plan.limit, seen: { group: 0, revision: 0 } };
   let leave: (() => void) | undefined;
+  const release = (): void => {
+    if (place.view !== undefined) releaseView(parts.channel, place.view);
+    place.cut?.close();
+    leave?.();
+    [place.view, place.cut, leave] = [undefined, undefined, undefined];
+  };
+  // Who aborts need not ask for another page. A signal of its own, as Node reports many listeners of one signal as a leak.
+  const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
+  signal?.addEventListener('abort', release);
   try {
     while (place.limit > 0 && place.range !== EMPTY_RANGE) {
       const ask = (): Promise<Found<K, V>> => askPage(parts, codec, plan, place);
@@ -103,9 +112,8 @@ export async function* scanPages<K, V>(
         more && lastKey !== undefined ? rangeBeyond(range, lastKey, reverse) : rangeBeyondShard(range, shard, reverse);
     }
   } finally {
-    if (place.view !== undefined) releaseView(parts.channel, place.view);
-    place.cut?.close();
-    leave?.();
+    signal?.removeEventListener('abort', release);
+    release();
   }
 }
 
@@ -128,7 +136,7 @@ interface Place {
   limit: number;
   seen: Seen;
   view?: PinnedView | undefined;
-  cut?: OpenCut;
+  cut?: OpenCut | undefined;
 }
 
 function viewIn(cut: OpenCut, range: Range, reverse: boolean): PinnedView {

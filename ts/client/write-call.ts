@@ -81,7 +81,7 @@ export class WriteCall extends Call {
     if (cause?.code === 'ERAFT_DISK_FULL' || cause?.code === 'ERAFT_OVERLOADED') {
       return new EraftError(cause.code, cause.message, { cause });
     }
-    // What may have happened is an earlier write, or the beginning of the session: its words would be wrong of this one.
+    // What may have happened is an earlier write: its words would be wrong of this one.
     if (cause?.outcome === 'unknown')
       return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
     const why = cause?.message ?? 'the cluster has not answered yet';
@@ -114,7 +114,8 @@ export function demandOk(result: ResultReader, what: string): void {
     );
   }
   if (status === COMMAND_STATUS.overLimit) {
-    throw new EraftError('ERAFT_OUT_OF_RANGE', `${where}: the result would be too large; nothing was changed`);
+    const or = what === 'transaction' ? ', or the values of its keys in other shards have more than 32 MiB' : '';
+    throw new EraftError('ERAFT_OUT_OF_RANGE', `${where}: the result would be too large${or}; nothing was changed`);
   }
   if (status === COMMAND_STATUS.tooMuchWork) {
     throw new EraftError(

@@ -1,4 +1,5 @@
 // The results of an answered batch, handed to the callers that still wait.
+import { EraftError } from '../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../proto/result-batch.js';
 import type { PendingCalls } from './call.js';
 import { appliedWithoutResult, EntryLeftOut, skipConditions, type WriteCall } from './write-call.js';
@@ -59,7 +60,10 @@ function settleOne(
 
 function errorOf(error: unknown, revision: number): unknown {
   if (error instanceof EntryLeftOut)
-    return appliedWithoutResult(0, 'its failed conditions have more than fits an answer; nothing was changed');
+    return new EraftError(
+      'ERAFT_FRAME_TOO_LARGE',
+      'conditions have failed, and nothing was changed; but their entries are too large for one answer. Use fewer conditions on large values',
+    );
   // The previous value is not UTF-8: a caller must not take that for a write that did not happen.
   if (error instanceof TypeError) return appliedWithoutResult(revision, error.message, error);
   return error;

@@ -10,6 +10,8 @@ const BACKUPS_MAX = 8;
 
 /** A client that has not asked for so long is gone. Sooner when another one needs its place and its connection is closed. */
 const IDLE_MS = 60_000;
+/** And when it has several. */
+const SILENT_MS = 2_000;
 
 /** An answer is sent when it has so many bytes. */
 const PART_BYTES = 512 * 1024;
@@ -108,9 +110,7 @@ export class Backups {
 
   #begin(id: number, part: number, cut: number, group: number): Backup {
     if (part !== 0) throw lost();
-    if (this.#open(cut !== 0) >= BACKUPS_MAX) {
-      for (const [each, { reader }] of this.#backups) if (reader?.alive === false) this.#end(each);
-    }
+    if (this.#open(cut !== 0) >= BACKUPS_MAX) this.#makeRoom();
     if (this.#open(cut !== 0) >= BACKUPS_MAX) {
       throw new EraftError('ERAFT_OVERLOADED', `this replica is sending ${BACKUPS_MAX} backups already`);
     }
@@ -123,6 +123,17 @@ export class Backups {
     );
     this.#backups.set(id, backup);
     return backup;
+  }
+
+  /** Ends those whose reader has gone. One that has fallen silent keeps a single one. */
+  #makeRoom(): void {
+    const now = this.#context.clock.now();
+    const silent = new Set<Requester | null>();
+    for (const [id, { reader, askedAt, isOfShard, over }] of this.#backups) {
+      const isSilent = !isOfShard && !over && now - askedAt > SILENT_MS;
+      if (reader?.alive === false || (isSilent && silent.has(reader))) this.#end(id);
+      else if (isSilent) silent.add(reader);
+    }
   }
 
   /** Whole backups wait for single shards of other nodes, so they must not take their places. */

@@ -92,27 +92,29 @@ export class RedisStore extends LinkedKeyValue {
 
   /** A write like any other: once, and in its place among those to its shard. */
   async run(request: Request): Promise<Result> {
-    const result = await this.#runOnce(request, []);
+    const time = Date.now(); // the same for each run: a script may make keys of it
+    const result = await this.#runOnce(request, [], time);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
+    this.#demandAllNamed(request);
     this.hasMissedKeys = true;
     // One after the other: a script that counts to find its keys would find new ones each time.
     const { clock, timeoutMs } = this.parts;
     const until = clock.now() + timeoutMs;
     const script = textOf(request.commands[0]?.[1]);
-    const run = (): Promise<Result> => this.#runAgain(request, [missingKey], until);
+    const run = (): Promise<Result> => this.#runAgain(request, [missingKey], time, until);
     const again = this.#reruns.get(script)?.then(run, run) ?? run();
     this.#reruns.set(script, again);
     return await again.finally(() => this.#reruns.get(script) === again && this.#reruns.delete(script));
   }
 
-  async #runAgain(request: Request, found: Buffer[], until: number): Promise<Result> {
+  async #runAgain(request: Request, found: Buffer[], time: number, until: number): Promise<Result> {
     while (found.length <= UNNAMED_KEYS_MAX) {
       if (this.parts.clock.now() > until)
         refuse(
           'TRYAGAIN keys of other shards were not found in time; nothing was changed. Pass the keys of a script in KEYS',
         );
-      const result = await this.#runOnce(request, found);
+      const result = await this.#runOnce(request, found, time);
       const { missingKey } = result;
       if (missingKey === undefined) return result;
       found.unshift(missingKey);
@@ -122,18 +124,30 @@ export class RedisStore extends LinkedKeyValue {
     );
   }
 
-  #runOnce(request: Request, found: Words): Promise<Result> {
+  /** Keys that are too many to be named have to be in one shard. */
+  #demandAllNamed({ keys }: Request): void {
+    if (keys.length <= NAMED_KEYS_MAX) return;
+    const groups = new Set(keys.filter(isPossibleKey).map((key) => this.parts.shards.of(key).group));
+    if (groups.size > 1 && new Set(keys.map(textOf)).size > NAMED_KEYS_MAX)
+      refuse(`CROSSSLOT more than ${NAMED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer at once`);
+  }
+
+  #runOnce(request: Request, found: Words, time: number): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { parts } = this;
       parts.demandOpen();
       const call = new WriteCall(parts.turn.now() + parts.timeoutMs, resolve, reject, SHAPE, BYTES, []);
-      parts.writes.submit(call, encode(request, found), undefined);
+      parts.writes.submit(call, encode(request, found, time), undefined);
     });
   }
 }
 
 /** It runs in the shard of the key that it has missed last, which is likely to have more such; else in that of its greatest one. */
-function encode({ commands, keys, resp3, watched = [], ifUnchanged, fence }: Request, found: Words): Command[] {
+function encode(
+  { commands, keys, resp3, watched = [], ifUnchanged, fence }: Request,
+  found: Words,
+  time: number,
+): Command[] {
   const parts: Command[] = [];
   for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, bytesOf(key), bytesOf(stamp)));
   const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
@@ -141,7 +155,7 @@ function encode({ commands, keys, resp3, watched = [], ifUnchanged, fence }: Req
   for (const other of others) parts.push(command(COMMAND.uses, other));
   const flags =
     (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.fenced : 0);
-  return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: Date.now() }, ...parts];
+  return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: time }, ...parts];
 }
 
 /** Each once, descending. Of more than a batch holds the greatest and the least: one shard that has these has all. */

@@ -1,4 +1,5 @@
 // /v1/snapshot: POST has this replica make one; GET streams one of now, the bytes of a backup (docs/snapshot-format.md).
+import { now } from '../base/timers.js';
 import { deliver, type Exchange, headAlone, timeoutOf } from './http-exchange.js';
 import { type Answer, json } from './http-problem.js';
 import { Query } from './http-text.js';
@@ -33,10 +34,12 @@ export async function streamSnapshot(exchange: Exchange): Promise<Answer | undef
   const { service } = served;
   await served.kv.get(NO_KEY, { timeoutMs, signal }); // in time, or not at all
   if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  for await (const bytes of service.backup(() => !signal.aborted)) {
+  let until = now() + timeoutMs; // a shard that is away is waited for no longer
+  for await (const bytes of service.backup(() => !signal.aborted && now() < until)) {
     if (!response.started) response.start(200, HEADERS);
     await deliver(exchange, bytes);
     if (response.aborted) return undefined;
+    until = now() + timeoutMs;
   }
   response.end();
   return undefined;

@@ -22,7 +22,7 @@ const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const ELSEWHERE: Fault = Fault::Abort(
-    "CROSSSLOT KEYS, DBSIZE and the like can look at only one shard within a script or transaction, and these keys are in several; nothing was changed. List them before it, with KEYS or SCAN",
+    "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
 );
 
 const FORBIDDEN: Fault = Fault::Abort(
