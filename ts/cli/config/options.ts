@@ -216,7 +216,11 @@ export const OPTIONS: readonly Option[] = [
     size,
     'After this much log, the store saves its memory to disk, so that old log can be deleted.',
   ),
-  storage('viewsMax', limit, 'Scans with `snapshot` that may run at the same time.'),
+  storage(
+    'viewsMax',
+    limit,
+    'Scans with `snapshot` that may run at the same time within a shard, and as many over several. One client gets half.',
+  ),
   storage('viewIdleMs', milliseconds, 'A scan with `snapshot` ends when nobody asks for its next page for this long.'),
 
   replica(
