@@ -4,7 +4,7 @@ import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
 import type { Workplace } from '../lib/workplace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
 
 /** What the tool says of a run. */
 export interface ToolResult {
@@ -95,6 +95,7 @@ export class EtcdTool {
 const PUT_SIZES = [`--key-size=${KEY_BYTES}`, `--val-size=${VALUE_BYTES}`];
 
 export function toolArguments(row: Row): string[] {
-  if (row.work === 'put') return ['put', ...PUT_SIZES, `--key-space-size=${row.keys}`];
+  const rate = row.rate === undefined ? [] : [`--rate=${row.rate}`];
+  if (isPut(row)) return ['put', ...PUT_SIZES, `--key-space-size=${row.keys}`, ...rate];
   return ['range', READ_KEY, `--consistency=${row.work === 'get-stale' ? 's' : 'l'}`];
 }

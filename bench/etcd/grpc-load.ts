@@ -6,7 +6,7 @@ import { figuresOf, type LoadFigures } from '../lib/eraft-load.js';
 import { CpuMeter } from '../lib/processes.js';
 import type { Workplace } from '../lib/workplace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
 
 const CALLER = fileURLToPath(new URL('./grpc-caller.js', import.meta.url));
 
@@ -32,12 +32,12 @@ export class GrpcLoad {
 
   async #run(row: Row, seconds: number, warmupSeconds: number, fill: boolean): Promise<BenchResult> {
     const plan: BenchPlan = {
-      workload: row.work === 'put' ? 'put' : 'get',
+      workload: isPut(row) ? 'put' : 'get',
       endpoints: [await this.#cluster.leader()],
       timeoutMs: 30_000,
       connections: row.connections,
       inFlight: row.inFlight / row.connections,
-      rate: 0,
+      rate: row.rate ?? 0,
       seconds,
       warmupSeconds,
       keys: row.keys,

@@ -21,7 +21,7 @@ import { measureInTurns } from '../lib/rounds.js';
 import { type EtcdSource, findEtcd } from './etcd-programs.js';
 import { type FrontName, type StoreSystem, startEraft, startEtcd } from './systems.js';
 import { type EtcdRow, etcdRow, type Idle, renderIdle, renderRows } from './table.js';
-import { IN_FLIGHT_KNOWN, type Row, rowsOf, WORKS } from './works.js';
+import { IN_FLIGHT_KNOWN, isPut, type Row, rowsOf, WORKS } from './works.js';
 
 interface EtcdOptions extends CommonOptions {
   readonly server: FrontName;
@@ -100,7 +100,7 @@ async function measureRow(
   { note }: BenchContext,
 ): Promise<EtcdRow> {
   const pids = systems.flatMap((system) => system.pids);
-  if (row.work !== 'put') for (const system of systems) await system.fill(row.keys);
+  if (!isPut(row)) for (const system of systems) await system.fill(row.keys);
   const turns = systems.map((system) => ({
     name: system.name,
     measure: async () => {

@@ -6,7 +6,7 @@ import { EtcdCluster } from './etcd-cluster.js';
 import type { EtcdPrograms } from './etcd-programs.js';
 import { EtcdTool } from './etcd-tool.js';
 import { GrpcLoad } from './grpc-load.js';
-import { KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
 
 export type SystemName = 'eraft' | 'eraftOnUws' | 'etcd';
 export type FrontName = 'uws' | 'ws';
@@ -30,15 +30,16 @@ export async function startEraft(
     name,
     pids: cluster.pids,
     fill: fillOnce(name, (keys) => fillEraft(place, cluster, keys, sizes), note),
-    load: ({ work, inFlight, connections, keys }, seconds) =>
+    load: (row, seconds) =>
       loadEraft(place, cluster, {
         ...sizes,
-        workload: work === 'put' ? 'put' : 'get',
-        connections,
-        inFlight: inFlight / connections,
+        workload: isPut(row) ? 'put' : 'get',
+        connections: row.connections,
+        inFlight: row.inFlight / row.connections,
         seconds,
-        keys,
-        consistency: work === 'get-stale' ? 'stale' : 'linearizable',
+        keys: row.keys,
+        rate: row.rate ?? 0,
+        consistency: row.work === 'get-stale' ? 'stale' : 'linearizable',
       }),
   };
 }

@@ -1,11 +1,13 @@
 // The rows of the table: what is asked of every system, and by how many callers at once.
 import { UsageError } from '../lib/errors.js';
 
-export const WORKS = ['put', 'get-linearizable', 'get-linearizable-1m', 'get-stale'] as const;
+export const WORKS = ['put', 'put-steady', 'get-linearizable', 'get-linearizable-1m', 'get-stale'] as const;
 export type Work = (typeof WORKS)[number];
 
 export const KEY_BYTES = 8;
 export const VALUE_BYTES = 256;
+/** Puts a second of `put-steady`: so few that each one meets idle processes. */
+const STEADY_RATE = 500;
 export const WARMUP_SECONDS = 2;
 
 export interface Row {
@@ -15,10 +17,15 @@ export interface Row {
   /** What they share. */
   readonly connections: number;
   readonly keys: number;
+  /** Operations a second, whatever the answers do. Default: each answer starts the next one. */
+  readonly rate?: number;
 }
+
+export const isPut = ({ work }: Row): boolean => work === 'put' || work === 'put-steady';
 
 const IN_FLIGHT: Readonly<Record<Work, readonly number[]>> = {
   put: [1, 50, 64, 1000],
+  'put-steady': [8],
   'get-linearizable': [1, 64, 1000],
   'get-stale': [1, 1000],
   'get-linearizable-1m': [1000], // last: the store is larger from then on
@@ -45,6 +52,7 @@ export function rowsOf(works: readonly Work[], inFlight: readonly number[] = IN_
           inFlight: count,
           connections: connectionsFor(count),
           keys: work === 'get-linearizable-1m' ? 1_000_000 : 100_000,
+          ...(work === 'put-steady' && { rate: STEADY_RATE }),
         })),
     );
   if (rows.length > 0) return rows;

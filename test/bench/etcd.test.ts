@@ -47,6 +47,7 @@ test('the rows: every work in its counts, the large store last', () => {
     'put 50/50',
     'put 64/64',
     'put 1000/100',
+    'put-steady 8/8',
     'get-linearizable 1/1',
     'get-linearizable 64/64',
     'get-linearizable 1000/100',
@@ -65,6 +66,7 @@ const ROW: Row = { work: 'put', inFlight: 1000, connections: 100, keys: 100_000 
 
 test('what the tool of etcd is asked for', () => {
   assert.deepEqual(toolArguments(ROW), ['put', '--key-size=8', '--val-size=256', '--key-space-size=100000']);
+  assert.equal(toolArguments({ ...ROW, work: 'put-steady', rate: 500 }).at(-1), '--rate=500');
   assert.equal(toolArguments({ ...ROW, work: 'get-stale' }).at(-1), '--consistency=s');
   assert.equal(toolArguments({ ...ROW, work: 'get-linearizable-1m' }).at(-1), '--consistency=l');
 });
