@@ -4,10 +4,14 @@ import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { Front, FrontHandlers, FrontOptions } from './front.js';
 import { openUwsFront } from './front-uws.js';
-import { openNodeFront } from './front-ws.js';
 
 /** auto: uWebSockets.js where it is installed and loads, else node:http with ws. */
 export type FrontChoice = 'auto' | 'uws' | 'ws';
+
+/** Loaded when it is needed: with node:http and ws it takes megabytes. */
+async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
+  return (await import('./front-ws.js')).openNodeFront(options, handlers);
+}
 
 /** @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO; ERAFT_CONFIG when `uws` was asked for and does not load */
 export async function openFront(

@@ -1,6 +1,7 @@
 // /metrics: the counters of replica and server as Prometheus text. They are kept elsewhere and read when somebody asks.
 import { performance } from 'node:perf_hooks';
-import { type Metric, Registry } from 'prom-client';
+import type { Metric } from 'prom-client';
+import Registry from 'prom-client/lib/registry.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
