@@ -10,6 +10,7 @@ import { Channel } from './channel.js';
 import { LinkedCluster } from './cluster.js';
 import { codecOf } from './codec.js';
 import { backupStream, type CopyParts, compactEverywhere } from './copies.js';
+import { DirectReads, type ReadAtOnce } from './direct-reads.js';
 import type { CallOptions, Encoding } from './key-value.js';
 import type { Link, LinkLimits } from './link.js';
 import type { PipelineParts } from './pipeline-parts.js';
@@ -23,6 +24,8 @@ import { WriteRouter } from './write-router.js';
 
 export interface LinkedOptions {
   readonly link: Link;
+  /** Of a replica in this process. */
+  readonly readAtOnce?: ReadAtOnce;
   /** Who makes its calls, as tracers are told. Default: they are not told. */
   readonly source?: TraceSource;
   /** For turns and waits; must not keep the process alive. */
@@ -101,6 +104,7 @@ class Core implements ViewParts, CopyParts {
   readonly shards: Shards;
   readonly writes: WriteRouter;
   readonly reads: ReadRouter;
+  readonly direct: DirectReads | undefined;
   readonly singles: SingleRequests;
   readonly turn: Turn;
   readonly clock: Clock;
@@ -132,6 +136,7 @@ class Core implements ViewParts, CopyParts {
     this.writes = new WriteRouter(parts, this.shards, { queueCommandsMax, queueBytesMax });
     this.singles = new SingleRequests(parts);
     this.reads = new ReadRouter(parts, this.shards, this.singles, { queueKeysMax: queueCommandsMax, queueBytesMax });
+    this.direct = options.readAtOnce && new DirectReads(options.readAtOnce);
     const ending = {
       onUp: () => undefined,
       onEnded: (reason: EraftError) => this.#end(reason),
@@ -143,6 +148,7 @@ class Core implements ViewParts, CopyParts {
   #endTurn(): void {
     this.writes.flush();
     this.reads.flush();
+    this.direct?.endTurn();
     this.pending.endTurn();
   }
 

@@ -1,5 +1,5 @@
 // The methods of a store, over pipelines that all its views share.
-import { type Bytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, demandBytes, type OwnBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { traced } from '../base/tracing.js';
@@ -11,6 +11,7 @@ import { parseClusterStatus } from '../proto/status.js';
 import { aborted, type PendingCalls } from './call.js';
 import { type Codec, codecOf } from './codec.js';
 import { Deletion } from './deletion.js';
+import type { DirectReads } from './direct-reads.js';
 import type { HistoryParts } from './history.js';
 import type {
   CallOptions,
@@ -69,6 +70,7 @@ import type { Command } from './write-intake.js';
 /** What the views of one store share. */
 export interface ViewParts extends HistoryParts {
   readonly reads: ReadRouter;
+  readonly direct: DirectReads | undefined;
   readonly pending: PendingCalls;
   readonly turn: Turn;
   readonly clock: Clock;
@@ -101,7 +103,11 @@ export class View<K, V> implements KeyValue<K, V> {
   // Reads.
 
   get(key: Bytes, o?: ReadOptions): Promise<V | undefined> {
-    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, o));
+    return this.#call('get', key, (resolve, reject) => {
+      const value = this.#atOnce(key, o);
+      if (value === null) this.#read(resolve, reject, 'value', key, o);
+      else resolve(value && this.#codec.value(value));
+    });
   }
 
   getEntry(key: Bytes, o?: ReadOptions): Promise<Entry<K, V> | undefined> {
@@ -133,6 +139,18 @@ export class View<K, V> implements KeyValue<K, V> {
 
   watch(o?: WatchOptions): Watch<K, V> {
     return watchOf(this.#parts, this.#codec, o);
+  }
+
+  /** Refuses what any read refuses. */
+  #atOnce(key: Bytes, o: ReadOptions | undefined): OwnBytes | undefined | null {
+    const { direct, timeoutMs } = this.#parts;
+    if (direct === undefined) return null;
+    demandBytes(key, 'key');
+    this.#signalOf(o);
+    const mode = readModeOf(o);
+    this.#parts.demandOpen();
+    timeoutOf(o?.timeoutMs, timeoutMs);
+    return direct.get(key, mode);
   }
 
   #read(resolve: Resolve, reject: Reject, want: ReadWant, key: Bytes, o: ReadOptions | undefined): void {

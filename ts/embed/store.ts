@@ -4,10 +4,11 @@
 // Not:  what is served (ts/server): doors.ts opens it, for a store that is told to.
 // May import: ts/server, ts/kv, ts/client and below. Start here, then home.ts; shared/folder.ts for several processes.
 import { EventEmitter } from 'node:events';
-import { type Bytes, byteLength, copyBytes, demandBytes, type OwnBytes } from '../base/bytes.js';
+import { type Bytes, byteLength, demandBytes, type OwnBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { SILENT } from '../base/logger.js';
+import type { ReadAtOnce } from '../client/direct-reads.js';
 import type { E, Encoding, KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { flagOf } from '../client/options.js';
@@ -58,7 +59,9 @@ export class Store extends LinkedKeyValue {
 
   private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
     const { link, events } = home;
-    super({ link, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    const readAtOnce: ReadAtOnce = (key, isLinearizable) =>
+      home.node === undefined ? null : home.node.service.peeks.read(key, isLinearizable);
+    super({ link, readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#home = home;
     this.#settings = settings;
     let isOut = false; // once is enough to tell so
@@ -198,7 +201,7 @@ export class Store extends LinkedKeyValue {
     }
     if (this.#isClosed) throw closedError();
     const { node } = this.#home;
-    return node === undefined ? null : node.service.peek(copyBytes(key));
+    return node === undefined ? null : node.service.peek(key);
   }
 
   on<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {

@@ -15,7 +15,7 @@
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 //   user-desk.ts  users and their tokens                      access.ts    who may do what
 //   cuts/        several shards at one moment                 splitting/   shards that are too large or too busy
-import type { Bytes, OwnBytes } from '../base/bytes.js';
+import type { Bytes } from '../base/bytes.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
@@ -42,10 +42,10 @@ import { LocalShards } from './local-shards.js';
 import { MemberDesk } from './member-desk.js';
 import type { Gauges } from './metrics.js';
 import { whyNoLeader, whyNoneElsewhere } from './no-leader.js';
+import { type Peeked, Peeks } from './peeks.js';
 import { PeerRequesters } from './peer-requesters.js';
 import { Deadlines, type Pending } from './pending.js';
 import { PlacementDesk } from './placement-desk.js';
-import { stateRefusal } from './read-serving.js';
 import type { Requester } from './requester.js';
 import { Router } from './router.js';
 import { SnapshotDesk } from './snapshot-desk.js';
@@ -83,6 +83,7 @@ export class KvService implements HostService<Pending> {
   /** For the doors to ask: `handle` serves whatever they let through. */
   readonly access: Access;
   readonly snapshots: SnapshotDesk;
+  readonly peeks: Peeks;
   readonly #bytes: BackupBytes;
   readonly #backups: Backups;
   readonly #cuts: CutDesk;
@@ -118,6 +119,7 @@ export class KvService implements HostService<Pending> {
       notLeader: (pending) => this.#reject(pending, this.#leaders.notLeader(pending.group)),
     };
     this.#shards = new LocalShards(this.#context);
+    this.peeks = new Peeks(this.#context, this.#shards.all);
     this.#leaders = new Leaders(options, this.#shards.all);
     this.#forwards = new Forwards(this.#context);
     this.#peers = new PeerRequesters(this.#context, () => this.resume());
@@ -270,12 +272,10 @@ export class KvService implements HostService<Pending> {
     this.#shards.resume();
   }
 
-  /** A value from memory, as of now. undefined: absent. null: not in memory. */
-  peek(key: Uint8Array): OwnBytes | undefined | null {
+  /** See `Peeks.peek`. */
+  peek(key: Bytes): Peeked {
     this.#router.demandOpen();
-    const refusal = stateRefusal(this.#host);
-    if (refusal !== null) throw refusal;
-    return this.#board.peek(key);
+    return this.peeks.peek(key);
   }
 
   // ---- HostService

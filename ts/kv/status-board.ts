@@ -4,7 +4,6 @@ import { FRAME, frameBody, frameOf } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
 import { splitLimitsOf } from '../proto/splitting.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { PEEK } from '../storage/index.js';
 import { worstOf } from '../tls/status.js';
 import type { Trouble } from '../transport/trouble.js';
 import type { Requester } from './requester.js';
@@ -12,7 +11,6 @@ import type { KvServiceOptions } from './service.js';
 import { shardList, shardsHere } from './shard-list.js';
 import { type ClusterStatus, type PeerStatus, type ReplicaRole, type ReplicaStatus, unreachable } from './status.js';
 
-const PEEK_BYTES = 4 * 1024;
 const NOTHING = new Uint8Array(0);
 
 type OfShards = () => Pick<ReplicaStatus, 'unsplit' | 'stuckLoans'>;
@@ -27,7 +25,6 @@ export class StatusBoard {
   readonly #o: KvServiceOptions;
   readonly #ask: Ask;
   readonly #ofShards: OfShards;
-  #peeked = new Uint8Array(PEEK_BYTES);
   #failed = false;
   #down = false;
   #asking: { readonly by: number; readonly answer: Promise<ClusterStatus> } | null = null;
@@ -138,20 +135,6 @@ export class StatusBoard {
       ...shards,
       splitLimits: splitLimitsOf(conf.splitLimits),
     };
-  }
-
-  /** undefined: absent. null: not in memory. */
-  peek(key: Uint8Array): Uint8Array<ArrayBuffer> | undefined | null {
-    const { machine, host } = this.#o;
-    const { group } = host.atlas.shardOf(Buffer.from(key).toString('latin1')) ?? { group: host.group.id };
-    if (host.find(group) === undefined) return null;
-    let length = machine.peek(group, key, this.#peeked);
-    if (length <= PEEK.needsRoom) {
-      this.#peeked = new Uint8Array(PEEK.needsRoom - length);
-      length = machine.peek(group, key, this.#peeked);
-    }
-    if (length === PEEK.absent) return undefined;
-    return length < 0 ? null : this.#peeked.slice(0, length);
   }
 
   #peers(): PeerStatus[] {

@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 
 use super::encode::{ReadResultWriter, Seen};
 use super::keys::{PREFIX_BYTES, Stored, data_prefix};
-use super::published::Progress;
+use super::place::Place;
 use super::recent::{RecentValues, hash};
 use super::{ReadView, Store, StoreError};
 use crate::command::{ReadRequest, parse_read};
@@ -97,29 +97,70 @@ impl Store {
         view.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
-    /// The value of one key as it is now, appended to `out`. Memory only, no snapshot.
+    /// The value of one key as it is now, appended to `out`: what a view would show. Memory only.
     pub fn peek(&self, group: u32, key: &[u8], out: &mut Vec<u8>) -> Result<Peek, StoreError> {
-        let state = self.published.lock().state(group).cloned();
-        let has_key =
-            |state: &Progress| state.place.scope.serves(key) && !state.place.loans.is_lent(key);
-        // The place is held until the value is read.
-        let Some(Progress { place, applied, .. }) = state.filter(has_key) else {
+        if let Some(found) = self.peek_recent(group, key, out)? {
+            return Ok(found);
+        }
+        let Some(view) = self.view(group).filter(|view| has_key(view.place(), key)) else {
             return Ok(Peek::NotInMemory);
         };
-        let key = [&data_prefix(place.data.number())[..], key].concat();
-        match self.database().get(&key, &self.database().read_memory) {
-            Ok(None) => Ok(Peek::Absent),
-            Err(StoreError::Busy) => Ok(Peek::NotInMemory),
-            Err(error) => Err(error),
-            Ok(Some(row)) => {
-                let Some(stored) = Stored::open_at(&row, applied.time)? else {
-                    return Ok(Peek::Absent);
-                };
-                out.extend_from_slice(stored.bytes);
-                Ok(Peek::Found)
-            }
+        let key = stored_key(view.place(), key);
+        let db = &view.database().db;
+        let Some(row) = in_memory(db.get_pinned_opt(&key, view.in_memory()))? else {
+            return Ok(Peek::NotInMemory);
+        };
+        if let (Some(row), Some(mut recent)) = (&row, self.recent().look()) {
+            recent.keep(&key, hash(&key), view.number(), row);
         }
+        peeked(row.as_deref(), view.applied().time, out)
     }
+
+    /// None: it was not read lately.
+    ///
+    /// SAFETY: a value without a snapshot, for which RocksDB takes its lock twice.
+    /// Claim:   it is what a view would show that was made at this moment.
+    /// Why:     while no write is pending, and none can begin, that view would have this state and the latest sequence number. Of a
+    ///          snapshot `find` needs nothing but its number.
+    /// Checked: `store_concurrent.rs`, peeks during writes.
+    fn peek_recent(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<Peek>, StoreError> {
+        let (key, time, number) = {
+            let published = self.published.lock();
+            let state = published.state(group);
+            let state = state.filter(|state| has_key(&state.place, key));
+            let Some(state) = state.filter(|_| published.pending.is_none()) else {
+                return Ok(None);
+            };
+            let number = self.database().db.latest_sequence_number();
+            (stored_key(&state.place, key), state.applied.time, number)
+        };
+        let Some(recent) = self.recent().look() else {
+            return Ok(None);
+        };
+        let row = recent.find(&key, hash(&key), number);
+        row.map(|row| peeked(Some(row), time, out)).transpose()
+    }
+}
+
+fn has_key(place: &Place, key: &[u8]) -> bool {
+    place.scope.serves(key) && !place.loans.is_lent(key)
+}
+
+fn stored_key(place: &Place, key: &[u8]) -> Vec<u8> {
+    [&data_prefix(place.data.number())[..], key].concat()
+}
+
+fn peeked(row: Option<&[u8]>, time: u64, out: &mut Vec<u8>) -> Result<Peek, StoreError> {
+    let Some(stored) = row.map_or(Ok(None), |row| Stored::open_at(row, time))? else {
+        return Ok(Peek::Absent);
+    };
+    out.extend_from_slice(stored.bytes);
+    Ok(Peek::Found)
 }
 
 /// What RocksDB says about one key.
@@ -271,8 +312,7 @@ impl<'o> Answer<'o> {
         let Some(recent) = self.marks.filter(|_| !place.loans.is_lent(key)) else {
             return 0;
         };
-        let stored_key = [&data_prefix(place.data.number())[..], key].concat();
-        recent.mark(&stored_key, self.view.number())
+        recent.mark(&stored_key(place, key), self.view.number())
     }
 
     /// Takes the stored value of the next key.

@@ -1,0 +1,99 @@
+// A get that memory can answer is answered within the call, where no majority has to be asked. It promises what any read does.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { describe, test } from 'node:test';
+import { LIMITS, Store } from '../../ts/index.js';
+import { freePort } from '../cluster/ports.js';
+import { TEST_MS, withFolder } from './folder.js';
+
+function withStore(body: (store: Store) => Promise<void>): Promise<void> {
+  return withFolder(async (dir) => {
+    await using store = await Store.open({ dir });
+    await body(store);
+  });
+}
+
+/** Without the event loop. */
+async function isAtOnce(call: Promise<unknown>): Promise<boolean> {
+  const later = Symbol('later');
+  const first = await Promise.race([call, Promise.resolve(later)]);
+  await call;
+  return first !== later;
+}
+
+describe('reads within the call', { timeout: TEST_MS }, () => {
+  test('they see each write that was answered, are counted, and hand out memory of their own', () =>
+    withStore(async (store) => {
+      const kv = store.as('utf8', 'utf8');
+      for (let i = 0; i < 50; i++) {
+        const value = `${i}`.repeat(i % 5 === 0 ? 100_000 : i); // what is large is written by a thread
+        await kv.put('é', value);
+        for (let again = 0; again < 2; again++) assert.equal(await kv.get(Buffer.from('é')), value);
+      }
+      await kv.put('a', '1');
+      await kv.getEntry('a');
+      const { readKeys, readRounds } = await store.metrics();
+      (await store.get('a'))?.fill(0);
+      assert.ok(await isAtOnce(kv.get('a')));
+      assert.equal(await kv.get('a'), '1');
+      const after = await store.metrics();
+      assert.deepEqual([after.readKeys - readKeys, after.readRounds], [3, readRounds]);
+      await kv.deleteRange({ prefix: 'a' });
+      assert.equal(await kv.get('a'), undefined);
+    }));
+
+  test('a loop that waits for a value lets its writer run', () =>
+    withStore(async (store) => {
+      await store.put('flag', '');
+      setTimeout(() => void store.put('flag', 'set'), 1);
+      for (let reads = 0; (await store.get('flag'))?.length === 0; reads++) assert.ok(reads < 50_000_000);
+    }));
+
+  test('no key is seen after its time, however long the process was busy', () =>
+    withStore(async (store) => {
+      await store.put('brief', 'x', { ttlMs: 30 });
+      await store.get('brief');
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 40);
+      assert.equal(await store.get('brief'), undefined);
+    }));
+
+  test('they see a transaction over several shards as soon as it is answered', () =>
+    withStore(async (store) => {
+      const kv = store.as('utf8', 'utf8');
+      await store.cluster.split('m');
+      for (let i = 0; i < 50; i++) {
+        await kv.transact([...'az'].map((put) => ({ put, value: `${i}` })));
+        assert.deepEqual(await Promise.all([kv.get('z'), kv.get('a')]), [`${i}`, `${i}`]);
+      }
+    }));
+
+  test('they refuse what any read refuses', () =>
+    withStore(async (store) => {
+      await store.put('a', '1');
+      await assert.rejects(store.get('a', { signal: AbortSignal.abort() }), { code: 'ERAFT_ABORTED' });
+      await assert.rejects(store.get('a', { timeoutMs: 0 }), RangeError);
+      await assert.rejects(store.get(''), { code: 'ERAFT_KEY_EMPTY' });
+      await assert.rejects(store.get('é'.repeat(LIMITS.keyBytesMax)), { code: 'ERAFT_KEY_TOO_LARGE' });
+      const ahead = { consistency: 'stale', minRevision: 1_000, timeoutMs: 50 } as const;
+      await assert.rejects(store.get('a', ahead), { code: 'ERAFT_READ_TIMEOUT' });
+      await store.close();
+      await assert.rejects(store.get('a'), { code: 'ERAFT_CLOSED' });
+    }));
+
+  test('in a cluster only stale ones are: the others ask a majority', () =>
+    withFolder(async (dir) => {
+      const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+      const stores = await Promise.all([1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers })));
+      try {
+        await stores[0]?.put('a', '1');
+        const leader = stores.find(({ role }) => role === 'leader');
+        assert.ok(leader !== undefined);
+        assert.ok(!(await isAtOnce(leader.get('a'))));
+        await leader.getEntry('a');
+        await new Promise(setImmediate);
+        assert.ok(await isAtOnce(leader.get('a', { consistency: 'stale' })));
+      } finally {
+        await Promise.all(stores.map((store) => store.close()));
+      }
+    }));
+});
