@@ -19,6 +19,7 @@ export interface GroupOptions extends ConfRecordsOptions {
   readonly clock: Clock;
   readonly writeTide: Tide;
   readonly newsTide: Tide;
+  readonly spareTide: Tide;
   readonly convoy: Convoy;
   readonly limits: ReplicaLimits;
   readonly tickMs: number;

@@ -73,7 +73,8 @@ export class Group<W> implements AppendSource {
     this.#options = options;
     this.proposals = new Proposals(options.buffers);
     this.#commitNews = new CommitNews(options.newsTide, options.tickMs, options.wake);
-    this.node = recoveredNode(options, recovery, this.#confs.initial(recovery.lastIndex));
+    const isThrifty = (): boolean => limits.spareMs > 0 && this.reader === null;
+    this.node = recoveredNode(options, recovery, this.#confs.initial(recovery.lastIndex), isThrifty);
     const { machine, clock, wake, writeTide } = options;
     this.applier = new Applier(machine, this.id, recovery.appliedIndex, limits, wake, writeTide);
     const { log, buffers } = options;
@@ -261,7 +262,14 @@ export class Group<W> implements AppendSource {
       if (ready.blank !== null) this.#own.begin(ready.blank);
       if (!this.#write(ready)) return;
     }
+    if (this.node.withholds) this.#options.spareTide.join(this.#release, this.#options.limits.spareMs);
   }
+
+  readonly #release = (): void => {
+    if (this.#isStopped || !this.node.withholds) return;
+    this.node.release();
+    this.wake();
+  };
 
   /** State machine and log are those of a snapshot now. */
   installed({ index, term, time, nextRevision }: SnapshotInfo): void {

@@ -100,6 +100,7 @@ export class Host<W> {
       buffers: this.buffers,
       writeTide: new Tide(clock),
       newsTide: new Tide(clock),
+      spareTide: new Tide(clock),
       convoy: new Convoy(),
       logTotal: new LogTotal(),
       laggards: new Laggards(limits.appendBytesMax),

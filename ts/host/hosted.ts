@@ -29,6 +29,7 @@ export interface Shared<W> extends HostOptions {
   /** When the store is written, and when followers hear the commit index. */
   readonly writeTide: Tide;
   readonly newsTide: Tide;
+  readonly spareTide: Tide;
   readonly convoy: Convoy;
   readonly laggards: Laggards;
   readonly logTotal: LogTotal;
@@ -109,6 +110,7 @@ export class Hosted<W> {
         buffers: shared.buffers,
         writeTide: shared.writeTide,
         newsTide: shared.newsTide,
+        spareTide: shared.spareTide,
         convoy: shared.convoy,
         catchUpGroups: shared.laggards.groupsOf,
         heartbeatTicks: TICKS_PER_HEARTBEAT,

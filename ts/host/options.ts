@@ -48,6 +48,8 @@ export interface ReplicaLimits {
   /** Followers apply in bulk: when so many log bytes wait, or the first of them has waited so long. */
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
+  /** Followers that a majority does without are told of writes and reads after so long, of many at once. 0: all are told at once. */
+  readonly spareMs: number;
   /** The shards of a node that has been away for so long go to others. */
   readonly replaceAfterMs: number;
   /** A shard splits when its load has been over the limit for so long. */
@@ -76,6 +78,7 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   snapshotStreamsMax: 2,
   applyLagBytesMax: 4 * MiB,
   applyIdleMs: 50,
+  spareMs: 5,
   replaceAfterMs: 600_000,
   splitAfterMs: 60_000,
 };
@@ -90,12 +93,13 @@ export const HOST_TIMES: HostTimes = { electionTimeoutMs: 1_000, heartbeatInterv
 /** Ticks are finer than heartbeats, so that replicas that time out together seldom do so in the same tick. */
 export const TICKS_PER_HEARTBEAT = 2;
 
-const NEGATIVE: ReadonlySet<string> = new Set(['maxLogBytes', 'maxLogEntries'] satisfies (keyof ReplicaLimits)[]);
+/** Of all others: 1. */
+const LEAST: Readonly<Record<string, number>> = { maxLogBytes: -1, maxLogEntries: -1, spareMs: 0 };
 
 /** Refuses, never repairs: a value changed behind the user's back is one that nobody can reason about. */
 export function checkHostOptions(limits: ReplicaLimits, times: HostTimes): void {
   for (const [name, value] of Object.entries(limits)) {
-    const least = NEGATIVE.has(name) ? -1 : 1;
+    const least = LEAST[name] ?? 1;
     demand(
       Number.isSafeInteger(value) && value >= least,
       `limits.${name} is ${value}: it must be an integer of at least ${least}`,

@@ -10,6 +10,7 @@ export function recoveredNode(
   options: GroupOptions,
   recovery: GroupRecovery,
   confs: readonly (readonly [index: number, conf: ConfState])[],
+  isThrifty: () => boolean,
 ): RaftNode {
   const { limits, membership, tickMs } = options;
   return new RaftNode(
@@ -25,6 +26,7 @@ export function recoveredNode(
       catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       catchUpGroups: options.catchUpGroups,
+      isThrifty,
       needsState: options.needsState,
       blankBytes: recordBytes(membership.drawn.length),
     },

@@ -25,6 +25,8 @@ export interface RaftConfig {
   readonly catchUpBytesPerTick: number;
   /** So many groups share that pace, as the host of this member is behind in all of them. Default 1. */
   readonly catchUpGroups?: (member: ReplicaId) => number;
+  /** May followers that a majority does without be told late? The host then calls `release` soon after `withholds`. Default: no. */
+  readonly isThrifty?: () => boolean;
   /** Record size of a new leader's blank entry. */
   readonly blankBytes: number;
   /** This log began behind a state that others have: whoever has neither it nor an entry cannot lead. Default false. */

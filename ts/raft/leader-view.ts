@@ -32,6 +32,16 @@ export abstract class LeaderView extends LogMarks {
     return this.leadership?.propose(bytes) ?? { refused: 'not-leader' };
   }
 
+  /** Did the last Ready leave out a follower that lacks something? See `RaftConfig.isThrifty`. */
+  get withholds(): boolean {
+    return this.leadership?.withholds ?? false;
+  }
+
+  /** The next Ready leaves nobody out. */
+  release(): void {
+    this.leadership?.release();
+  }
+
   /** All members, ascending by id; empty when another one leads. Allocates: for status and metrics. */
   progress(): readonly ProgressStatus[] {
     return this.leadership?.status() ?? NOBODY;

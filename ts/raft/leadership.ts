@@ -11,6 +11,7 @@ import type { RaftLog } from './raft-log.js';
 import type { ReadOnly } from './read-only.js';
 import type { Proposed, SnapshotPoint } from './ready.js';
 import { Telling } from './telling.js';
+import { Thrift } from './thrift.js';
 import { Transfer } from './transfer.js';
 
 export const NOBODY: readonly never[] = Object.freeze([]);
@@ -32,6 +33,7 @@ export class Leadership {
   readonly #transfer: Transfer;
   readonly #followers: Followers;
   readonly #telling: Telling;
+  readonly #thrift: Thrift;
   #truncatable: number;
   #lacking: ReplicaId[] = []; // followers that newly need a snapshot
   #news = true; // may somebody lack something?
@@ -49,6 +51,7 @@ export class Leadership {
     this.#followers = new Followers(config, log);
     this.#pace = new Pace(config, log, this.#followers);
     this.#telling = new Telling(config.id, term, log, reads, this.#pace);
+    this.#thrift = new Thrift(log, reads, this.#followers);
     this.#confsPending = log.confs.index > log.commit;
     this.#window = new QuorumWindow(config.electionTicks);
     this.#transfer = new Transfer(config.electionTicks);
@@ -57,6 +60,17 @@ export class Leadership {
   /** Might `tell` have something to say? */
   get news(): boolean {
     return this.#news;
+  }
+
+  /** Has `tell` left somebody out? */
+  get withholds(): boolean {
+    return this.#thrift.withholds;
+  }
+
+  /** The next `tell` leaves nobody out. */
+  release(): void {
+    this.#thrift.release();
+    this.#news = true;
   }
 
   /** Up to here, no member that the log is kept for needs it from anybody else. Never goes back. */
@@ -239,6 +253,7 @@ export class Leadership {
     const follower = this.#followers.get(id);
     if (follower?.state === 'replicate') follower.probe();
     if (id === this.#transfer.to) this.#transfer.giveUp();
+    this.#thrift.reopen();
     this.#news = true;
   }
 
@@ -261,6 +276,7 @@ export class Leadership {
     if (this.#heartbeatElapsed >= this.#config.heartbeatTicks) {
       this.#heartbeatElapsed = 0;
       for (const follower of this.#followers) follower.heartbeatDue = true;
+      this.#thrift.reopen();
       this.#news = true;
     }
     if (this.#pace.tick()) this.#news = true;
@@ -282,8 +298,12 @@ export class Leadership {
       this.#reads.open(this.#log.commit);
       this.#confirmReads();
     }
-    for (const follower of this.#followers)
+    const isCalm = this.#transfer.to === 0 && !this.#confsPending;
+    const maySpare = this.#thrift.begin() && isCalm && this.#config.isThrifty?.() === true;
+    for (const follower of this.#followers) {
+      if (maySpare && this.#thrift.spares(follower)) continue;
       if (this.#telling.tell(follower, this.#truncatable, send)) this.#lacking.push(follower.id);
+    }
     const successor = this.#followers.get(this.#transfer.to);
     if (successor === undefined || !this.#transfer.takeCall(successor, this.#log)) return;
     send({ type: 'timeoutNow', from: this.#config.id, to: successor.id, term: this.term });
@@ -312,7 +332,8 @@ export class Leadership {
   //          term, and only once that term is durable (Outbox.promise).
   // Checked: transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
   #confirmReads(): void {
-    this.#reads.confirm(this.#log.confs.current.reached(this.#ackedRoundOf));
+    const round = this.#log.confs.current.reached(this.#ackedRoundOf);
+    if (this.#reads.confirm(round)) this.#thrift.onConfirmed(round);
   }
 
   // SAFETY: entries go to followers while our own disk still writes them (Ongaro 2014, §10.2.1), and old terms' entries
@@ -327,6 +348,7 @@ export class Leadership {
     const index = this.#log.confs.current.reached(this.#matchOf);
     if (index > log.commit && log.termAt(index) === this.term && log.commitTo(index)) {
       this.#news = true;
+      this.#thrift.onCommitted(index);
       if (this.#confsPending && log.confs.index <= index) this.#confCommitted();
     }
     this.#advanceTruncatable();

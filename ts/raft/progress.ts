@@ -50,6 +50,9 @@ export class Progress {
   /** The newest read round that it has repeated to us. */
   ackedRound = 0;
   heartbeatDue = false;
+  /** The last majority did without it: see `Thrift`. */
+  isSparedEntries = false;
+  isSparedRounds = false;
   /** Log bytes sent to it that its pace has not yet forgotten. */
   pacedBytes = 0;
   /** As it said last. */

@@ -49,8 +49,8 @@ export class ReadOnly {
     this.#asked = [];
   }
 
-  /** A quorum has confirmed `round`, and with it every earlier one. */
-  confirm(round: number): void {
+  /** A quorum has confirmed `round`, and with it every earlier one. Returns whether a read has waited for that. */
+  confirm(round: number): boolean {
     let count = 0;
     for (const open of this.#open) {
       if (open.round > round) break;
@@ -58,6 +58,7 @@ export class ReadOnly {
       count += 1;
     }
     if (count > 0) this.#open.splice(0, count);
+    return count > 0;
   }
 
   /** Leadership is gone, and with it the right to answer. */

@@ -269,6 +269,11 @@ export const OPTIONS: readonly Option[] = [
   replica('applyLagBytesMax', size, 'Changes are written to the store when they reach this size …'),
   replica('applyIdleMs', milliseconds, '… or when the oldest has waited this long.'),
   replica(
+    'spareMs',
+    integer(0, '<ms>'),
+    'Followers that a majority does not need get writes this much later, many at once. 0: no delay.',
+  ),
+  replica(
     'replaceAfterMs',
     milliseconds,
     'The shards of a node that has been away this long go to other nodes. Set it alike on all nodes.',
