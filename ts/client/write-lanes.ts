@@ -99,8 +99,8 @@ export class WriteLanes {
     now: number,
   ): WritePipeline | 'plain' | 'alone' | 'wait' {
     const kind = commands[0]?.kind ?? 0;
-    const isDeleted = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
-    if (this.#ranges.some(isDeleted)) return 'wait';
+    const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
+    if (this.#isDeleted(hasKeyIn)) return 'wait';
     const lane = this.#laneBefore(hashes);
     if (lane === 'wait') return lane;
     const apart =
@@ -115,9 +115,10 @@ export class WriteLanes {
     return shards.length > 1 || this.#follows(hashes, kind) ? lane : 'wait';
   }
 
-  /** Of earlier deletions that are in no plain pipeline. */
-  get #ranges(): readonly Range[] {
-    return this.#asideRanges.size === 0 ? this.#waitingRanges : [...this.#waitingRanges, ...this.#asideRanges.values()];
+  /** Does one of the earlier deletions meet it that are in no plain pipeline? */
+  #isDeleted(meets: (range: Range) => boolean): boolean {
+    for (const range of this.#asideRanges.values()) if (meets(range)) return true;
+    return this.#waitingRanges.some(meets);
   }
 
   /** The one that has the earlier writes to these keys. */
@@ -187,9 +188,12 @@ export class WriteLanes {
 
   /** Must a deletion of this part of a shard wait? Of other writes only their shards are known. */
   holdsDeletion(part: Range, order: number): boolean {
-    const meets = (ranges: Iterable<Range>): boolean => [...ranges].some((range) => overlap(range, part));
-    if (meets(this.#ranges) || meets(this.#waitingShards.values())) return true;
-    return this.#placed.some(({ call, shards }) => call.order < order && call.isOpen && meets(shards));
+    const meets = (range: Range): boolean => overlap(range, part);
+    return (
+      this.#placed.some(({ call, shards }) => call.order < order && call.isOpen && shards.some(meets)) ||
+      [...this.#waitingShards.values()].some(meets) ||
+      this.#isDeleted(meets)
+    );
   }
 
   /** Later writes to its range wait behind it. */

@@ -181,7 +181,8 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   /** Gives those that wait to their groups, as far as nothing holds them back any more. */
   #sort(): void {
     for (const pipeline of this.#changing) {
-      if (!pipeline.isIdle || this.#shards.isDoubted(pipeline.shard)) continue;
+      const isOver = pipeline.isIdle || pipeline.isAside; // the lanes know the keys of that one
+      if (!isOver || this.#shards.isDoubted(pipeline.shard)) continue;
       this.#changing.delete(pipeline);
       this.#renew(pipeline);
       this.#mayGoOn = true;

@@ -24,12 +24,13 @@ const putAll = (kv: Text, keys: string, value: string, timeoutMs = 5_000) =>
   );
 
 /** Key 1 is stuck. Key 0 is in its shard, key 3 in another one that is well. */
-async function stuck(seed: number): Promise<{ store: ShardedStore; kv: Text }> {
+async function stuck(seed: number, knowsSplit = true): Promise<{ store: ShardedStore; kv: Text }> {
   const store = await apart(seed);
-  await store.wait(store.cluster.split('2'));
-  await place(store, '3', OWNER.nodes);
   const kv = (await store.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
   await store.wait(kv.put('0', 'x'));
+  await store.wait(store.cluster.split('2'));
+  await place(store, '3', OWNER.nodes);
+  if (knowsSplit) await store.wait(kv.put('3', 'x'));
   holdUp(store, [step(COMMAND.return)], []);
   await store.wait(putAll(store.text, '17', 'lent'));
   await store.crash(...HOME.nodes);
@@ -60,6 +61,17 @@ test('a put to a stuck key whose outcome is unknown holds up no other key, and i
   await store.wait(second);
   await store.pass(3_000);
   assert.equal(await store.wait(kv.get('1')), 'first, second');
+});
+
+test('nor does it when its client learns of a split meanwhile', async () => {
+  const { store, kv } = await stuck(11, false);
+  await using _ = store;
+  await store.wait(kv.status());
+  void outcomeOf(kv.put('1', 'a', { timeoutMs: 60_000 }));
+  store.sim.time.at(store.sim.time.now() + 0.1, () => store.reset(CLIENT));
+  await store.pass(100);
+  await store.wait(kv.put('3', 'y'));
+  await othersGoOn(store, kv);
 });
 
 test('puts to a stuck key that give up soon hold up no other key', async () => {
