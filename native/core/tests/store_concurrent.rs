@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use eraft_core::store::{ReadView, Store, Tier};
+use eraft_core::store::{Peek, ReadView, Store, Tier};
 
 #[path = "common/batches.rs"]
 mod batches;
@@ -47,6 +47,11 @@ fn views_are_whole_and_know_their_revision() {
                 }
             });
         }
+        scope.spawn(|| {
+            while !done.load(Ordering::Acquire) {
+                peek(store);
+            }
+        });
         for (n, record) in records.iter().enumerate().skip(1) {
             apply(record);
             if n % 500 == 499 {
@@ -57,6 +62,16 @@ fn views_are_whole_and_know_their_revision() {
     });
     assert_eq!(store.applied(GROUP).index, RECORDS);
     assert_eq!(store.flushed(GROUP), RECORDS);
+}
+
+/// No value is older than a view that was made before, nor newer than one that is made afterwards.
+fn peek(store: &Store) {
+    let record = || store.view(GROUP).unwrap().revision() / u64::from(KEYS);
+    let (before, mut value) = (record(), Vec::new());
+    if store.peek(GROUP, &[0], &mut value).unwrap() == Peek::Found {
+        let found = u64::from_le_bytes(value.try_into().unwrap());
+        assert!((before..=record()).contains(&found), "{found}, {before}");
+    }
 }
 
 fn read(store: &Store) -> (u64, Vec<Entry>) {
