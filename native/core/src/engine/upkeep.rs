@@ -6,6 +6,7 @@
 //! Rests:   `Store::flushed` never runs ahead of the disk.
 //! Checked: tests/engine_crash.rs, which crashes between any two steps.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ impl Upkeep {
         }
         self.looked_bytes.store(written, Ordering::Relaxed);
         let in_memory = core.store.unflushed_bytes();
-        if in_memory >= core.options.memtable_bytes as u64 {
+        if in_memory >= self.flush_bytes(core) {
             self.ask_flush();
         }
         let low = reserve::is_low(&core.dir, in_memory);
@@ -97,6 +98,19 @@ impl Upkeep {
             self.asked.lock().space = true;
             self.wake.notify_all();
         }
+    }
+
+    /// Between half of `memtable_bytes` and all of it, drawn for each flush. Replicas get the same writes: with one size they would all flush
+    /// in the same moment, and no majority would be left that has time.
+    fn flush_bytes(&self, core: &Core) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (
+            core.options.drawn(),
+            self.flush_runs.load(Ordering::Relaxed),
+        )
+            .hash(&mut hasher);
+        let most = core.options.memtable_bytes as u64;
+        most - hasher.finish() % (most / 2).max(1)
     }
 
     /// Counts evaluated log bytes; asks for a flush when there are enough since the last one.
