@@ -208,14 +208,11 @@ fn keys_expire_by_the_time_of_their_owner_and_not_while_they_are_lent() {
     );
 }
 
-#[test]
-fn groups_that_become_one_keep_the_changes_that_were_on_their_way() {
-    let shards = &mut two();
-    shards.fetch(b"a");
-    shards.wide(INCREMENT, b"a", b"", 1);
+/// Each group as its store has it, in the order of their keys.
+fn unite(groups: &[(u32, &Shards)]) -> Shards {
     let united = Shards::new();
     let (store, whole) = (united.store(), united.store().successor());
-    for group in [OWNER, HOME] {
+    for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
         let own = store
             .successor_in(&whole, export.scope(), group == OWNER)
@@ -232,5 +229,33 @@ fn groups_that_become_one_keep_the_changes_that_were_on_their_way() {
             .unwrap();
     }
     store.unite(OWNER, &whole).unwrap();
+    united
+}
+
+#[test]
+fn groups_that_become_one_keep_the_changes_that_were_on_their_way() {
+    let shards = &mut two();
+    shards.fetch(b"a");
+    shards.wide(INCREMENT, b"a", b"", 1);
+    let united = unite(&[(OWNER, shards), (HOME, shards)]);
     assert_eq!(united.value(OWNER, b"a").unwrap(), b"2");
+}
+
+#[test]
+fn a_group_that_lags_changes_no_key_that_a_split_has_taken_from_it() {
+    let [(lagging, _), (mut ahead, name)] = [two(), two()].map(|mut shards| {
+        let name = shards.fetch(b"ac");
+        shards.wide(INCREMENT, b"a", b"", 1);
+        shards.wide(INCREMENT, b"c", b"", 1);
+        (shards, name)
+    });
+    ahead.split(OWNER, 3, b"b");
+    ahead.bring(&name, 0, OWNER, b"a");
+    ahead.bring(&name, 0, 3, b"b");
+    ahead.one(3, Batch::new().put(b"c", b"newer").put_for(b"d", b"1", 100));
+    ahead.pass(3, 200);
+    let united = unite(&[(OWNER, &lagging), (3, &ahead), (HOME, &lagging)]);
+    assert_eq!(united.value(OWNER, b"a").unwrap(), b"2");
+    assert_eq!(united.value(OWNER, b"c").unwrap(), b"newer");
+    assert_eq!(united.value(OWNER, b"d"), None);
 }

@@ -51,8 +51,13 @@ impl Store {
         Ok(Successor { data, home })
     }
 
-    /// Each shard has a log time of its own. Gives the keys of this one as long to live from `time` on as they have now.
-    fn carry_over(&self, group: u32, time: u64) -> Result<(), StoreError> {
+    /// Each shard has a log time of its own. Gives the keys that this one `keeps` as long to live from `time` on as they have now.
+    fn carry_over(
+        &self,
+        group: u32,
+        time: u64,
+        keeps: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
         let view = self.view(group).ok_or(StoreError::NotHere)?;
         let later = time - view.applied().time;
         let space = view.place().data.number();
@@ -65,7 +70,7 @@ impl Store {
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
                 // Its timer stays: one that is early is set anew when it is due.
-                if let Some(row) = view.get(&data_prefix(space), key)? {
+                if let Some(row) = view.get(&data_prefix(space), key)?.filter(|_| keeps(key)) {
                     let stored = Stored::open(&row)?;
                     let expires = stored.expires.saturating_add(later);
                     batch.put_value(&data_prefix(space), key, Stored { expires, ..stored });
@@ -77,14 +82,27 @@ impl Store {
         Ok(timers.status()?)
     }
 
+    /// By their first keys; of two with the same one, the older one first.
+    fn shards_in_order(&self) -> Vec<(u32, Scope)> {
+        let scoped = |group| Some((group, self.place(group)?.0));
+        let mut shards: Vec<_> = self.groups().into_iter().filter_map(scoped).collect();
+        shards.sort_by_key(|(group, scope)| (scope.start.clone(), *group));
+        shards
+    }
+
     /// From here on `group` has all that stands in `whole`, and there is no other group, nor was there ever one. Close the store then.
     pub fn unite(&self, group: u32, whole: &Successor) -> Result<(), StoreError> {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
         let applied = applied.reduce(Applied::with).unwrap_or_default();
-        for shard in &groups {
-            self.end_loans(*shard)?;
-            self.carry_over(*shard, applied.time)?;
+        let shards = self.shards_in_order();
+        for (place, (shard, scope)) in shards.iter().enumerate() {
+            // One that lags still has loans and timers for keys that a split has given to a later one.
+            let heirs = shards[place + 1..].iter().map(|(_, heir)| heir);
+            let heirs: Vec<_> = heirs.filter(|heir| scope.contains(&heir.start)).collect();
+            let keeps = |key: &[u8]| !heirs.iter().any(|heir| heir.serves(key));
+            self.end_loans(*shard, keeps)?;
+            self.carry_over(*shard, applied.time, keeps)?;
         }
         let mut batch = Representation::default();
         batch.clear();

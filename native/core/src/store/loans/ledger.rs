@@ -288,8 +288,12 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// In a store whose groups are about to become one: gives this group the changes that the others owe it, and drops its rows of loans.
-    pub(in crate::store) fn end_loans(&self, group: u32) -> Result<(), StoreError> {
+    /// In a store whose groups are about to become one: gives this group the changes that the others owe it, of the keys that it `keeps`, and drops its rows of loans.
+    pub(in crate::store) fn end_loans(
+        &self,
+        group: u32,
+        keeps: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
         let view = self.view(group).ok_or(StoreError::NotHere)?;
         let (place, space) = (view.place(), view.place().data.number());
         let mut batch = Representation::default();
@@ -303,7 +307,7 @@ impl Store {
             let changes = changes.iter().flat_map(|piece| items(piece));
             for Item {
                 state, key, entry, ..
-            } in changes.filter(|item| lent.find(item.key).is_some())
+            } in changes.filter(|item| lent.find(item.key).is_some() && keeps(item.key))
             {
                 match state {
                     State::Absent => batch.delete(&data_prefix(space), key),
