@@ -230,6 +230,7 @@ test('a deletion without a range, or with one that may be a slip, is refused', a
     { gt: 'a', lt: undefined },
   ];
   for (const slip of slips) await assert.rejects(kv.deleteRange(slip as { prefix: string }), TypeError);
+  await assert.rejects(Reflect.apply(kv.deleteRange, kv, [{ prefix: 'a' }, { limit: 1 }]), /in one object/);
   await clock.settle();
   assert.equal(link.sent.length, 0);
 });

@@ -26,11 +26,13 @@ const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
  * Refuses a deletion whose range may be a slip: a name that is not known, a variable without a value, or no range at all would
- * each delete everything.
+ * each delete everything. So would a limit in a second argument delete more than was meant.
  *
  * @throws TypeError
  */
-export function demandRange(o: RangeOptions): void {
+export function demandRange(o: RangeOptions, second: unknown): void {
+  if (second !== undefined)
+    throw new TypeError('deleteRange takes range and options in one object, as in { prefix: "a", limit: 10 }');
   if (typeof o !== 'object' || o === null)
     throw new TypeError('deleteRange needs an object with a range, as in { prefix: "a" }');
   demandNames('deleteRange', o, OF_DELETION);

@@ -218,9 +218,10 @@ export class View<K, V> implements KeyValue<K, V> {
 
   deleteRange(
     o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
+    second?: never,
   ): Promise<{ revision: number; count: number }> {
     return this.#call('deleteRange', undefined, (resolve, reject) => {
-      demandRange(o);
+      demandRange(o, second);
       const range = rangeOf(o);
       if (o.limit !== undefined) demandInteger(o.limit, 'limit', 0);
       const deletion = new Deletion(range, o.limit ?? Number.POSITIVE_INFINITY, flagOf(o.reverse, 'reverse'));
