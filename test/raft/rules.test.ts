@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type AppendReply, InvariantError, RaftNode } from '../../ts/raft/index.js';
 import { Cluster, CONFIG_DEFAULT, diskWith, initialOf } from './harness.js';
+import { group } from './member.js';
 
 const slow = (voters: number[]) => new Cluster({ voters, slowDisks: true, preVote: false });
 
@@ -327,4 +328,16 @@ describe('rule 8: a pause is not evidence', () => {
     cluster.complete(1);
     assert.equal(cluster.node(1).role, 'follower');
   });
+});
+
+test('a leader counts the record of the members that it remembers as committed, and nothing behind it', () => {
+  const found = initialOf(diskWith([1, 1, 1, 1], { term: 1, vote: 0, commit: 2 }));
+  const node = new RaftNode({ ...CONFIG_DEFAULT, id: 1, preVote: false }, { ...found, confs: [[3, group(1, 2, 3)]] });
+  node.campaign();
+  const { persist } = node.ready();
+  assert.ok(persist !== null);
+  node.onDurable(persist);
+  assert.equal(node.commit, 2, 'only a leader is sure to hold that very record');
+  node.step({ type: 'voteReply', from: 2, to: 1, term: 2, granted: true });
+  assert.deepEqual([node.role, node.ready().applyUpTo], ['leader', 3]);
 });

@@ -47,7 +47,7 @@ export interface InitialState {
   readonly termRuns: readonly (readonly [first: number, term: number])[];
   /** Record bytes of the entries compactedIndex + 1, + 2, … */
   readonly sizes: ArrayLike<number>;
-  /** Who belonged to the group at the beginning of this log, and each change that the log holds, with its index, ascending. */
+  /** Who belongs to the group by a committed record, and each later change that the log holds, with their indexes, ascending. */
   readonly confs: readonly (readonly [index: number, conf: ConfState])[];
   /** Applied to the store, durably or by replay, before the first step. */
   readonly appliedIndex: number;

@@ -16,7 +16,7 @@ export class Configurations {
   #recorded: Recorded[];
   #current: Configuration;
 
-  /** @param recorded - with their indexes, ascending; the first one as of the beginning of the log, or before */
+  /** @param recorded - with their indexes, ascending; the first one is committed */
   constructor(recorded: readonly (readonly [index: number, conf: ConfState])[]) {
     this.#recorded = recorded.map(([index, conf]) => ({ index, configuration: new Configuration(conf) }));
     this.#current = this.#last.configuration;
@@ -29,6 +29,11 @@ export class Configurations {
   /** Of the record that the current one is from. */
   get index(): number {
     return this.#last.index;
+  }
+
+  /** Of the first one. The group has committed that far, though this log may not know it yet. */
+  get settled(): number {
+    return this.#recorded[0]?.index ?? 0;
   }
 
   /** The last one at or below `index`. */

@@ -43,6 +43,9 @@ export class Leadership {
   /** The log must not yet hold an entry of `term`. */
   constructor(config: RaftConfig, log: RaftLog, reads: ReadOnly, term: number, truncatable: number) {
     invariant(log.lastTerm < term, 'a leader starts without entries of its term', log.lastTerm, term);
+    // SAFETY: a restart may remember newer members than its commit index does. Their record is committed, so a leader holds it (§5.4.3).
+    // It must count it: no snapshot from before it is sent, and a majority may need one. Checked: test/raft/rules.test.ts
+    if (log.confs.settled <= log.last) log.commitTo(log.confs.settled);
     this.term = term;
     this.#config = config;
     this.#log = log;
