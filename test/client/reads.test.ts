@@ -91,6 +91,14 @@ test('a refused read is tried again until it is answered', async () => {
   assert.equal(link.sent.length, 4);
 });
 
+test('a read that was refused is sent again, also when another one is answered while it waits', async () => {
+  const { kv, link, clock } = await filled();
+  link.fate = (_frame, index) => (index === 0 ? UNAVAILABLE : 'answer');
+  const reads = [watch(kv.get('a')), watch(kv.get('b', { consistency: 'stale' }))];
+  await clock.pass(200);
+  for (const read of reads) assert.equal(read.state, 'fulfilled');
+});
+
 test('a read whose answer was lost is sent again on the next link', async () => {
   const { kv, link, clock } = await filled();
   link.fate = () => 'lose';

@@ -237,11 +237,12 @@ export class ReadPipeline implements ReadPlace {
     this.#forget(batch);
     this.#lastRefusal = undefined;
     this.silence.end();
+    const othersWait = this.#backoff.waiting; // they were refused, and the end of the wait would have sent them
     this.#backoff.reset();
     if (entries.leavesOut && (batch.kind.flags & READ_FLAG.noValues) === 0) this.#takeSome(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads of other groups, too, may have waited for its place.
-    if (this.#gathering.length > 0 || this.#owner.backlog.keys > 0) this.#parts.turn.touch();
+    if (othersWait || this.#gathering.length > 0 || this.#owner.backlog.keys > 0) this.#parts.turn.touch();
   }
 
   /** Hands the next entries to their call, and goes behind them whatever becomes of it. */
