@@ -36,6 +36,8 @@ export interface ServicesOptions {
 type Stories = Map<string, string>;
 
 export class Services {
+  /** Of clocks, so far. A leader whose clock jumps ends a lock early; then only the token protects. */
+  jumps = 0;
   readonly #o: ServicesOptions;
   readonly #chance: Chance;
   readonly #over = new AbortController();
@@ -45,7 +47,8 @@ export class Services {
   readonly #current = new Map<Store, Stories>();
   /** Revisions: of what was found, and of a write beside it that was answered before. */
   readonly #reads: { readonly key: string; readonly found: number; readonly after: number }[] = [];
-  #holder: Held | undefined;
+  /** With the jumps before it was asked for. */
+  #holder: { readonly held: Held; readonly jumps: number } | undefined;
 
   constructor(options: ServicesOptions) {
     this.#o = options;
@@ -115,13 +118,15 @@ export class Services {
 
   async #lock(store: Store, work: () => Promise<void>): Promise<void> {
     const ttlMs = this.#chance.pick([300, 1_000, 3_000]);
+    const { jumps } = this;
     const held = await store.lock(LOCK, { ttlMs, timeoutMs: 5_000, signal: this.#over.signal });
-    const before = this.#holder;
-    this.#holder = held;
+    const before = this.#holder?.held;
+    const clocksAgree = this.#o.options.drift <= DRIFT_MAX && this.#holder?.jumps === this.jumps;
+    this.#holder = { held, jumps };
     this.#o.trace.note(`the lock is held with token ${held.token}`);
     if (before !== undefined && before.token >= held.token)
       throw new Finding('OneHolder', `token ${held.token} is given out after ${before.token}`);
-    if (before?.lost.aborted === false && this.#o.options.drift <= DRIFT_MAX)
+    if (before?.lost.aborted === false && clocksAgree)
       throw new Finding('OneHolder', `token ${held.token} is given out while ${before.token} is relied on`);
     await work();
     await held.release();

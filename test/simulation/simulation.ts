@@ -382,6 +382,7 @@ export class Simulation implements Stage {
       const done = FAULT[name](this);
       if (done !== null) {
         this.#faults++;
+        if (name === 'jump') this.#services.jumps++;
         this.trace.note(`fault ${name}: ${done}`);
       }
       this.#nextFault();
