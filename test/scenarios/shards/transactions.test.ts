@@ -61,6 +61,20 @@ test('a loan that arrives after its owner has recalled it is not used', async ()
   assert.deepEqual(await values(store, '17'), ['11', '1']);
 });
 
+test('a home forgets a loan that its disks have been slow to take', async () => {
+  await using store = await apart(5230);
+  const stall = (is: boolean) => {
+    for (const id of HOME.nodes) store.sim.process(id).stalled = is;
+  };
+  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY); // a recall would make it look again
+  stall(true);
+  const slow = count(store.text, '17');
+  await store.pass(700);
+  stall(false);
+  await store.wait(slow);
+  await noLoans(store);
+});
+
 test('a loan stays while its home waits for another one', async () => {
   await using store = await apart(5204);
   await store.wait(store.cluster.split('2'));

@@ -39,13 +39,15 @@ export class Home {
   #timer: Timer | undefined;
   /** Names of loans that are back. They are forgotten with the next record of transactions. */
   readonly #back = new Set<string>();
+  /** Loans on their way through the log and back. Behind a slow disk the store does not show them for a long time. */
+  #underWay = 0;
 
   constructor(parts: LoanParts) {
     this.#parts = parts;
   }
 
   get isIdle(): boolean {
-    return this.#line.length + this.#attempts.size + this.#back.size === 0;
+    return this.#line.length + this.#attempts.size + this.#underWay + this.#back.size === 0;
   }
 
   /** `frame` is valid only during the call. */
@@ -166,8 +168,12 @@ export class Home {
     }
     for (const wide of company) this.#proposeWide(wide, () => this.#putBack([wide], group.id, true));
     for (const loan of loans) {
+      this.#underWay++;
       this.#propose(releaseOf(loan), (answer) =>
-        settleReleased(context, loan, answer, (isBack) => isBack && this.onBack(loan)),
+        settleReleased(context, loan, answer, (isBack) => {
+          this.#underWay--;
+          if (isBack) this.onBack(loan);
+        }),
       );
     }
   }
