@@ -90,7 +90,7 @@ export function encodeCutRequest(request: CutRequest, group = DEFAULT_GROUP): Ui
 export function decodeCutRequest(body: Uint8Array): CutRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
   if (FORMS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('a request about a cut');
-  return request as CutRequest;
+  return requestOf(request as CutRequest);
 }
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
@@ -102,7 +102,27 @@ export function encodeCut(cut: Cut, group: number, request: number): Uint8Array 
 export function decodeCut(body: Uint8Array): Cut {
   const cut = decodeJson(body, LIMITS.clientFrameBytesMax);
   if (!isCut(cut)) throw malformed('a cut');
-  return cut as Cut;
+  return cutOf(cut as Cut);
+}
+
+/** With the fields that were checked, and no others: parts of it are kept, and sent on to other nodes. */
+function requestOf(asked: CutRequest): CutRequest {
+  switch (asked.what) {
+    case 'open':
+      return { what: 'open', ranges: asked.ranges.map(({ first, end }) => ({ first, end })), brief: asked.brief };
+    case 'close':
+      return { what: 'close', id: asked.id, brief: asked.brief };
+    case 'look':
+      return { what: 'look' };
+    case 'drain':
+      return { what: 'drain', ...cutOf(asked) };
+    default:
+      return { what: asked.what, id: asked.id };
+  }
+}
+
+function cutOf({ id, shards }: Cut): Cut {
+  return { id, shards: shards.map(({ group, node, first, end }) => ({ group, node, first, end })) };
 }
 
 function fitting(frame: Uint8Array): Uint8Array {

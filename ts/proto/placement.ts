@@ -76,6 +76,7 @@ const isShard = hasFields({
   bytes: isCount,
   pinned: isFlag,
   wanted: areNodes,
+  wantedLeader: isAbsentOr(isCount),
   origin: isAbsentOr(isOrigin),
 });
 const isConfiguration = hasFields({ number: isCount, shards: isListOf(isShard) });
