@@ -87,7 +87,7 @@ impl Upkeep {
         }
         self.looked_bytes.store(written, Ordering::Relaxed);
         let in_memory = core.store.unflushed_bytes();
-        if in_memory >= self.flush_bytes(core) {
+        if in_memory >= self.drawn(core, core.options.memtable_bytes as u64) {
             self.ask_flush();
         }
         let low = reserve::is_low(&core.dir, in_memory);
@@ -100,16 +100,15 @@ impl Upkeep {
         }
     }
 
-    /// Between half of `memtable_bytes` and all of it, drawn for each flush. Replicas get the same writes: with one size they would all flush
-    /// in the same moment, and no majority would be left that has time.
-    fn flush_bytes(&self, core: &Core) -> u64 {
+    /// Between half of `most` and all of it, drawn for each flush. Replicas get the same writes: with one size they would all flush
+    /// in the same moment, and no majority would be left that has time. In a simulation a flush takes none.
+    fn drawn(&self, core: &Core, most: u64) -> u64 {
+        if core.options.memory.is_some() {
+            return most;
+        }
         let mut hasher = DefaultHasher::new();
-        (
-            core.options.drawn(),
-            self.flush_runs.load(Ordering::Relaxed),
-        )
-            .hash(&mut hasher);
-        let most = core.options.memtable_bytes as u64;
+        let runs = self.flush_runs.load(Ordering::Relaxed);
+        (core.options.drawn(), runs).hash(&mut hasher);
         most - hasher.finish() % (most / 2).max(1)
     }
 
@@ -119,7 +118,7 @@ impl Upkeep {
             .unflushed_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
-        if unflushed >= core.options.flush_log_bytes {
+        if unflushed >= self.drawn(core, core.options.flush_log_bytes) {
             self.unflushed_bytes.store(0, Ordering::Relaxed);
             self.ask_flush();
         }
