@@ -25,8 +25,8 @@ export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
 const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
- * Refuses a deletion whose range may be a slip: a name that is not known, a variable without a value, or no range at all would
- * each delete everything. So would a limit in a second argument delete more than was meant.
+ * Refuses a deletion whose range may be a slip. A name that is not known, a variable without a value, or no range at all would
+ * each delete everything. A second argument is refused, too: a limit in it would be ignored.
  *
  * @throws TypeError
  */

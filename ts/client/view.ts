@@ -1,5 +1,5 @@
 // The methods of a store, over pipelines that all its views share.
-import { type Bytes, demandBytes, type OwnBytes } from '../base/bytes.js';
+import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { traced } from '../base/tracing.js';
@@ -42,6 +42,7 @@ import {
   incrementCommand,
   noTtl,
   operationCommand,
+  type ReadMode,
   readModeOf,
   signalOf,
   timeoutOf,
@@ -103,11 +104,7 @@ export class View<K, V> implements KeyValue<K, V> {
   // Reads.
 
   get(key: Bytes, o?: ReadOptions): Promise<V | undefined> {
-    return this.#call('get', key, (resolve, reject) => {
-      const value = this.#atOnce(key, o);
-      if (value === null) this.#read(resolve, reject, 'value', key, o);
-      else resolve(value && this.#codec.value(value));
-    });
+    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, o));
   }
 
   getEntry(key: Bytes, o?: ReadOptions): Promise<Entry<K, V> | undefined> {
@@ -141,18 +138,6 @@ export class View<K, V> implements KeyValue<K, V> {
     return watchOf(this.#parts, this.#codec, o);
   }
 
-  /** Refuses what any read refuses. */
-  #atOnce(key: Bytes, o: ReadOptions | undefined): OwnBytes | undefined | null {
-    const { direct, timeoutMs } = this.#parts;
-    if (direct === undefined) return null;
-    demandBytes(key, 'key');
-    this.#signalOf(o);
-    const mode = readModeOf(o);
-    this.#parts.demandOpen();
-    timeoutOf(o?.timeoutMs, timeoutMs);
-    return direct.get(key, mode);
-  }
-
   #read(resolve: Resolve, reject: Reject, want: ReadWant, key: Bytes, o: ReadOptions | undefined): void {
     demandBytes(key, 'key');
     this.#readKeys(resolve, reject, want, [key], want === 'entry' ? [this.#codec.keyOf(key)] : NO_KEYS, o);
@@ -167,12 +152,21 @@ export class View<K, V> implements KeyValue<K, V> {
     o: ReadOptions | undefined,
   ): void {
     const signal = this.#signalOf(o);
-    const { consistency, minRevision } = readModeOf(o);
+    const mode = readModeOf(o);
     const deadline = this.#deadlineOf(o);
+    if (want === 'value' && this.#answersAtOnce(resolve, keys[0] as Bytes, mode)) return;
+    const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, want, this.#codec, given, keys.length);
     const together = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.together : 0;
     const flags = want === 'existence' ? READ_FLAG.noValues : together;
     this.#parts.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
+  }
+
+  #answersAtOnce(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
+    const { direct } = this.#parts;
+    const value = direct === undefined ? null : direct.get(key, mode);
+    if (value !== null) resolve((value && this.#codec.value(value)) as never);
+    return value !== null;
   }
 
   // Writes.

@@ -29,7 +29,8 @@ export class WriteIntake {
   /** @throws EraftError: nothing was kept of it then */
   put(call: WriteCall, commands: readonly Command[]): void {
     const { queue } = this;
-    if (commands.length > this.#batchCommandsMax) throw tooLarge(commands.length, this.#batchCommandsMax, 'commands');
+    if (commands.length > this.#batchCommandsMax())
+      throw tooLarge(commands.length, this.#batchCommandsMax(), 'commands');
     const parcel = queue.open();
     if (this.#encode(parcel, call, commands)) {
       queue.enter(parcel, call);
@@ -42,7 +43,7 @@ export class WriteIntake {
     queue.enter(fresh, call);
   }
 
-  get #batchCommandsMax(): number {
+  #batchCommandsMax(): number {
     return Math.min(LIMITS.batchCommandsMax, this.#channel.limits.batchCommandsMax);
   }
 
@@ -62,7 +63,7 @@ export class WriteIntake {
     }
     call.headers = scratch.headers - call.headersFrom;
     call.dataBytes = scratch.dataBytes - call.dataFrom;
-    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headers <= this.#batchCommandsMax;
+    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headers <= this.#batchCommandsMax();
     if (!fits) scratch.rollBack(call.headersFrom, call.dataFrom);
     else if (isRange) parcel.ranges++;
     return fits;

@@ -69,10 +69,10 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#overloaded();
     call.order = ++this.#order;
     const { only } = this.#shards;
-    const isPlain = call.shape.deletion === undefined && !this.#holdsBack;
+    const isPlain = call.shape.deletion === undefined && !this.#holdsBack();
     if (only !== undefined && isPlain)
       this.#pipelines.of(only).put(call, commands); // nothing is to be looked for
-    else if (!this.#place(call, commands, this.#isCrowded)) {
+    else if (!this.#place(call, commands, this.#isCrowded())) {
       this.#waiting.take(call, commands);
       this.#shards.ask();
     }
@@ -92,7 +92,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   #placeIn(shard: Shard, call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
     const pipeline = this.#pipelines.of(shard);
     pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
-    if (this.#holdsBack && this.#isHeld(shard, call.order)) return false;
+    if (this.#holdsBack() && this.#isHeld(shard, call.order)) return false;
     pipeline.put(call, commands);
     if (this.#firstPlain.size > 0 && call.order < (this.#firstPlain.get(shard.group) ?? 0))
       this.#firstPlain.set(shard.group, call.order);
@@ -145,10 +145,10 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     const first =
       this.#firstPlain.get(shard.group) ?? this.#pipelines.find(shard.group)?.firstOpen ?? Number.POSITIVE_INFINITY;
     this.#firstPlain.set(shard.group, first);
-    return first < order || (this.#holdsBack && this.#isHeld(shard, order));
+    return first < order || (this.#holdsBack() && this.#isHeld(shard, order));
   }
 
-  get #isCrowded(): boolean {
+  #isCrowded(): boolean {
     const { calls, bytes } = this.backlog;
     return (
       this.#shards.only === undefined &&
@@ -157,7 +157,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   }
 
   /** False, but for moments: every write pays for the question. */
-  get #holdsBack(): boolean {
+  #holdsBack(): boolean {
     return this.#changing.size > 0 || this.#deletions.size > 0;
   }
 
@@ -173,7 +173,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     if (this.#firstPlain.size > 0) this.#firstPlain.clear();
     this.#lanes.sweep();
     this.#mayGoOn ||= this.#lanes.hasWaiting;
-    if (this.#holdsBack || this.#mayGoOn) this.#sort();
+    if (this.#holdsBack() || this.#mayGoOn) this.#sort();
     this.#lanes.flush(this.#canSend);
     this.#pipelines.flush(this.#canSend);
   }

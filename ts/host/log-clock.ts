@@ -23,17 +23,17 @@ export class LogClock {
 
   /** Log time, in whole milliseconds, of a record behind one of time `before`. */
   next(before: number): number {
-    const passed = this.#passed;
+    const passed = this.#passed();
     this.#mark += passed;
     return before + Math.min(passed, STEP_MS_MAX);
   }
 
   /** The same, for a record that is not made. */
   peek(before: number): number {
-    return before + Math.min(this.#passed, STEP_MS_MAX);
+    return before + Math.min(this.#passed(), STEP_MS_MAX);
   }
 
-  get #passed(): number {
+  #passed(): number {
     return Math.max(0, Math.floor(this.#clock.now() - this.#mark));
   }
 }

@@ -51,7 +51,7 @@ export class OwnRecords {
   /** What the members are to be next, if that is another thing than now. One such record at a time. */
   proposeConf(): void {
     const { node, proposals } = this.#group;
-    const next = this.#confs.next(node, this.#mayChange);
+    const next = this.#confs.next(node, this.#mayChange());
     if (next === null) return;
     const record = proposals.lone(next.payload);
     const proposed = node.proposeConf(bytesOf(record), next.configuration);
@@ -62,7 +62,7 @@ export class OwnRecords {
 
   /** Why there can be no split now; '': there can. */
   objectionToSplit(): string {
-    return this.#mayChange ? this.#confs.objectionToSplit(this.#group.node) : 'another split is under way';
+    return this.#mayChange() ? this.#confs.objectionToSplit(this.#group.node) : 'another split is under way';
   }
 
   /** @returns why it has to wait; '': it is in the log */
@@ -78,7 +78,7 @@ export class OwnRecords {
   }
 
   /** Whoever leads knows of all splits in its log when it has applied all that it found there. */
-  get #mayChange(): boolean {
+  #mayChange(): boolean {
     const { applier, splits } = this.#group;
     return applier.applied >= this.#blank.index && splits.isOver(applier.applied);
   }

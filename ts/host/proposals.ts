@@ -1,5 +1,5 @@
 import { LIMITS } from '../base/limits.js';
-import { putU32 } from '../proto/frame.js';
+import { putU32 } from '../proto/integers.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 import { type Buffers, recordBytes, Slab } from './stage.js';
 

@@ -47,10 +47,10 @@ export class Splits {
 
   /** May members change, where all up to `applied` is applied? */
   isOver(applied: number): boolean {
-    return this.#last <= applied && this.#isSettled;
+    return this.#last <= applied && this.#isSettled();
   }
 
-  get #isSettled(): boolean {
+  #isSettled(): boolean {
     if (this.#newborns.length > 0) this.#newborns = this.#newborns.filter(({ isSettled }) => !isSettled);
     return this.#newborns.length === 0;
   }

@@ -128,7 +128,7 @@ export class Expiry {
   }
 
   #search(): void {
-    if (this.#isDone) {
+    if (this.#isDone()) {
       this.#end(PAUSE_MS);
       return;
     }
@@ -136,14 +136,14 @@ export class Expiry {
     const { id } = this.#group;
     const tag = host.tags.take((status, bytes, start, end) => {
       if (status !== 0) this.#end(AFTER_FAILURE_MS);
-      else if (this.#isDone) this.#end(PAUSE_MS);
+      else if (this.#isDone()) this.#end(PAUSE_MS);
       else if (end === start) this.#writeTime();
       else this.#write(frameOf(FRAME.write, id, 0, 0, bytes.subarray(start, end)));
     });
     machine.expired(id, tag);
   }
 
-  get #isDone(): boolean {
+  #isDone(): boolean {
     const { isCurrent, isStopped, id } = this.#group;
     if (!isCurrent || isStopped) return true;
     this.#dueAt = this.#context.machine.dueAt(id);

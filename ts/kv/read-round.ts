@@ -1,5 +1,6 @@
 import type { Group } from '../host/group.js';
 import { type Buffers, Slab } from '../host/stage.js';
+import { putU32, u32At } from '../proto/integers.js';
 import type { Pending } from './pending.js';
 
 /** In front of each read in the slab: length u32, tag u32. */
@@ -42,20 +43,19 @@ export class Round {
   put(body: Uint8Array, tag: number, pending: Pending): void {
     const at = this.slab.take(readBytes(body.length));
     const { bytes } = this.slab;
-    const view = new DataView(bytes.buffer);
-    view.setUint32(at, body.length, true);
-    view.setUint32(at + 4, tag, true);
+    putU32(bytes, at, body.length);
+    putU32(bytes, at + 4, tag);
     bytes.set(body, at + READ_PREFIX_BYTES);
     this.reads.push(pending);
   }
 
   /** Calls `each` for every read that is not served yet. */
   forEachLeft(each: (pending: Pending, tag: number) => void): void {
-    const view = new DataView(this.slab.bytes.buffer);
+    const { bytes } = this.slab;
     let at = this.at;
     for (const pending of this.reads.slice(this.next)) {
-      each(pending, view.getUint32(at + 4, true));
-      at += readBytes(view.getUint32(at, true));
+      each(pending, u32At(bytes, at + 4));
+      at += readBytes(u32At(bytes, at));
     }
   }
 }

@@ -1,6 +1,7 @@
 import { EraftError, errorCodeOf } from '../base/errors.js';
 import { SMALL_ANSWER_BYTES } from '../base/room.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { u32At } from '../proto/integers.js';
 import type { KvContext } from './context.js';
 import { hasRoom, type Parked, ParkedReads } from './parked-reads.js';
 import type { Gauge, Pending } from './pending.js';
@@ -201,13 +202,12 @@ export class ReadServing {
   /** Steps over reads that nobody waits for, and those that must wait. Returns the end of the run behind them that may be read now. */
   #ready(round: Round, unparked: boolean): number {
     const { reads, slab } = round;
-    const view = new DataView(slab.bytes.buffer);
     const most = unparked ? 1 : CALL_READS_MAX; // one is likely to be large
     let end = round.at;
     for (let i = round.next; i < reads.length && i - round.next < most; i += 1) {
       const pending = reads[i] as Pending;
       const { room = 'any' } = pending.reader;
-      const length = view.getUint32(end, true);
+      const length = u32At(slab.bytes, end);
       const greedy = this.#greedy.has(pending.reader);
       const waits = pending.abandoned() || room === 'none' || (greedy && !unparked);
       const small = room === 'small';
@@ -223,9 +223,8 @@ export class ReadServing {
   #setAside(round: Round, large: boolean): void {
     const { slab } = round;
     const pending = round.reads[round.next] as Pending;
-    const view = new DataView(slab.bytes.buffer);
-    const length = view.getUint32(round.at, true);
-    const tag = view.getUint32(round.at + 4, true);
+    const length = u32At(slab.bytes, round.at);
+    const tag = u32At(slab.bytes, round.at + 4);
     const start = round.at + READ_PREFIX_BYTES;
     if (pending.abandoned()) this.#context.host.tags.release(tag);
     else this.#park({ round, pending, body: slab.bytes.slice(start, start + length), tag, scan: null, large });
@@ -250,14 +249,12 @@ export class ReadServing {
     this.#turnBytes -= written;
     this.#largeTurnBytes -= written;
     const out = this.#out;
-    const answers = new DataView(out.buffer);
-    const asked = new DataView(bytes.buffer);
     let at = OUT_START;
     while (at < OUT_START + written) {
-      const length = answers.getUint32(at, true);
+      const length = u32At(out, at);
       const start = at + READ_PREFIX_BYTES;
       const pending = round.reads[round.next] as Pending;
-      const asks = asked.getUint32(round.at, true);
+      const asks = u32At(bytes, round.at);
       const body = round.at + READ_PREFIX_BYTES;
       round.next += 1;
       round.at += readBytes(asks);
@@ -266,7 +263,7 @@ export class ReadServing {
       if (length === 0) {
         this.#later.add(pending);
         if (this.#small) this.#doubtful.set(pending, bytes.slice(body, body + asks));
-      } else host.tags.release(answers.getUint32(at + 4, true))?.(0, out, start, start + length);
+      } else host.tags.release(u32At(out, at + 4))?.(0, out, start, start + length);
       at += readBytes(length);
     }
     if (this.#out.length > OUT_KEPT_BYTES_MAX) this.#out = new Uint8Array(OUT_BYTES);

@@ -1,3 +1,5 @@
+import { u32At } from '../proto/integers.js';
+import { readU64 } from '../proto/table.js';
 import { RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.js';
 import type { Writes } from './writes.js';
 
@@ -36,14 +38,13 @@ export class Results {
 
   #route(written: number): void {
     const slab = this.#slab;
-    const view = new DataView(slab.buffer);
     let at = 0;
     while (at < written) {
-      const index = view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x1_0000_0000;
-      const term = view.getUint32(at + 8, true) + view.getUint32(at + 12, true) * 0x1_0000_0000;
-      const batches = view.getUint32(at + 16, true);
-      const bytes = view.getUint32(at + 20, true);
-      const group = view.getUint32(at + 24, true);
+      const index = readU64(slab, at);
+      const term = readU64(slab, at + 8);
+      const batches = u32At(slab, at + 16);
+      const bytes = u32At(slab, at + 20);
+      const group = u32At(slab, at + 24);
       const start = at + RESULT_RECORD_HEADER_BYTES;
       this.#writesOf(group)?.onResults(index, term, slab, start, batches);
       at = start + bytes;

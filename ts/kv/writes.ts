@@ -2,6 +2,7 @@ import { EraftError, errorCodeOf } from '../base/errors.js';
 import type { Group } from '../host/group.js';
 import type { Gathered } from '../host/proposals.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
@@ -172,7 +173,6 @@ export class Writes {
   /** The header of each answer is written over bytes that were read before: what stands in front of its ResultBatch. */
   #answerRecord({ waiters, since }: Proposed, slab: Uint8Array, start: number, batches: number): void {
     if (batches > waiters.length) throw new Error(`${batches} results for ${waiters.length} batches`);
-    const view = new DataView(slab.buffer, slab.byteOffset);
     let at = start;
     let answered = 0;
     for (const pending of waiters) {
@@ -181,7 +181,7 @@ export class Writes {
         this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
-      const length = view.getUint32(at, true);
+      const length = u32At(slab, at);
       const from = at + BATCH_PREFIX_BYTES;
       writeFrameHeader(slab, from - FRAME_HEADER_BYTES, FRAME.written, pending.group, pending.request, 0);
       pending.reply(slab.subarray(from - FRAME_HEADER_BYTES, from + length));

@@ -1,9 +1,11 @@
 // ChangeRequest and ChangePage: the history of a group, page by page.
+
 import { Builder } from 'flatbuffers';
 import { LIMITS } from '../base/limits.js';
 import { FRAME, frameOf } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
+import { u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader } from './table.js';
 
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, turn: 5, message: 6 } as const;
@@ -84,13 +86,13 @@ export class ChangeReader {
   keyAt = 0;
   valueAt = 0;
   endAt: number;
-  readonly #view: DataView;
+  readonly #body: Uint8Array;
   readonly #end: number;
   #at = 0;
 
   constructor(body: Uint8Array) {
     const table = new TableReader(body);
-    this.#view = table.view;
+    this.#body = body;
     this.onward = table.u64(0);
     this.last = table.u64(1);
     this.unsent = keyAt(table, 2);
@@ -104,27 +106,27 @@ export class ChangeReader {
     this.#at = this.endAt;
     this.keyAt = this.#at + HEADER_BYTES;
     if (this.keyAt > this.#end) throw malformed('a change without its header');
-    this.valueAt = this.keyAt + this.#view.getUint16(this.#at + 2, true);
-    this.endAt = this.valueAt + this.#view.getUint32(this.#at + 4, true);
+    this.valueAt = this.keyAt + u16At(this.#body, this.#at + 2);
+    this.endAt = this.valueAt + u32At(this.#body, this.#at + 4);
     if (this.endAt > this.#end) throw malformed('a change longer than its page');
     return true;
   }
 
   get kind(): number {
-    return this.#view.getUint8(this.#at);
+    return this.#body[this.#at] ?? 0;
   }
 
   get cause(): number {
-    return this.#view.getUint8(this.#at + 1);
+    return this.#body[this.#at + 1] ?? 0;
   }
 
   /** Of a split: the new group. */
   get revision(): number {
-    return readU64(this.#view, this.#at + 8);
+    return readU64(this.#body, this.#at + 8);
   }
 
   get position(): number {
-    return readU64(this.#view, this.#at + 16);
+    return readU64(this.#body, this.#at + 16);
   }
 }
 

@@ -9,10 +9,12 @@
 //                          48  secret u64
 //                          56  -> headers u32, 60 -> data u32
 // ```
+
 import { randomBytes } from 'node:crypto';
 import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
+import { u16At, u32At } from './integers.js';
 import { assertLittleEndian, ByteScratch, WordScratch } from './scratch.js';
 import { malformed, readI64, TableReader } from './table.js';
 
@@ -269,16 +271,16 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
   const end = data.start + data.count;
   for (let i = 0; i < headers.count; i++) {
     const h = headers.start + i * COMMAND_HEADER_BYTES;
-    const keyEnd = at + table.view.getUint32(h + 4, true);
-    const valueEnd = keyEnd + table.view.getUint32(h + 8, true);
+    const keyEnd = at + u32At(table.bytes, h + 4);
+    const valueEnd = keyEnd + u32At(table.bytes, h + 8);
     if (valueEnd > end) throw malformed('command longer than the data');
     commands.push({
-      kind: table.view.getUint8(h),
-      flags: table.view.getUint8(h + 1),
-      parts: table.view.getUint16(h + 2, true),
+      kind: table.bytes[h] ?? 0,
+      flags: table.bytes[h + 1] ?? 0,
+      parts: u16At(table.bytes, h + 2),
       key: body.subarray(at, keyEnd),
       value: body.subarray(keyEnd, valueEnd),
-      number: readI64(table.view, h + 16),
+      number: readI64(table.bytes, h + 16),
     });
     at = valueEnd;
   }

@@ -1,6 +1,8 @@
 // Entries in answers: those of a ReadResult and of a ScanPage, read in one pass.
+
 import type { OwnBytes } from '../base/bytes.js';
 import { Copies } from './copies.js';
+import { u32At } from './integers.js';
 import { malformed, readU64, type Span, type TableReader } from './table.js';
 
 const ENTRY_BYTES = 16;
@@ -38,12 +40,12 @@ export class EntryReader {
   }
 
   #check(dataBytes: number, keys: boolean): void {
-    const view = this.#table.view;
+    const body = this.#table.bytes;
     let bytes = 0;
     for (let i = 0; i < this.count; i++) {
       const at = this.#entries.start + i * ENTRY_BYTES;
-      const valueBytes = view.getUint32(at, true);
-      const word = view.getUint32(at + 4, true);
+      const valueBytes = u32At(body, at);
+      const word = u32At(body, at + 4);
       const present = (word & PRESENT) !== 0;
       const keyBytes = word & KEY_LENGTH;
       if (!present && (word !== 0 || valueBytes !== 0)) throw malformed('bytes of an absent entry');
@@ -51,7 +53,7 @@ export class EntryReader {
       if ((word & LEFT_OUT) === 0) bytes += valueBytes;
       else this.leavesOut = true;
       bytes += keyBytes;
-      readU64(view, at + 8);
+      readU64(body, at + 8);
     }
     if (bytes !== dataBytes) throw malformed('entries and data differ');
   }
@@ -60,8 +62,8 @@ export class EntryReader {
   next(): boolean {
     if (this.#next === this.count) return false;
     const at = this.#entries.start + this.#next * ENTRY_BYTES;
-    this.#word = this.#table.view.getUint32(at + 4, true);
-    this.#valueBytes = this.#table.view.getUint32(at, true);
+    this.#word = u32At(this.#table.bytes, at + 4);
+    this.#valueBytes = u32At(this.#table.bytes, at);
     this.#keyAt = this.#dataAt;
     this.#dataAt += this.keyBytes + (this.leftOut ? 0 : this.#valueBytes);
     this.#next++;
@@ -84,8 +86,8 @@ export class EntryReader {
     let missing = false;
     for (let i = this.#next; i < this.#next + count && i < this.count; i++) {
       const at = this.#entries.start + i * ENTRY_BYTES;
-      bytes += this.#table.view.getUint32(at, true);
-      missing ||= (this.#table.view.getUint32(at + 4, true) & LEFT_OUT) !== 0;
+      bytes += u32At(this.#table.bytes, at);
+      missing ||= (u32At(this.#table.bytes, at + 4) & LEFT_OUT) !== 0;
     }
     return missing ? Math.max(bytes, 1) : 0;
   }
@@ -108,7 +110,7 @@ export class EntryReader {
   }
 
   get revision(): number {
-    return readU64(this.#table.view, this.#entries.start + (this.#next - 1) * ENTRY_BYTES + 8);
+    return readU64(this.#table.bytes, this.#entries.start + (this.#next - 1) * ENTRY_BYTES + 8);
   }
 
   copyKey(): OwnBytes {

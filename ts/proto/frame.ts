@@ -4,6 +4,7 @@
 // Not:  sockets, retries, meaning. A decoder answers bad bytes with one EraftError (ERAFT_BAD_REQUEST) and nothing else.
 // May import: ts/base, the types of ts/raft, ./generated (made by `npm run proto`, never edited).
 // Start here, then control-frames.ts, command-batch.ts and result-batch.ts. The prose is docs/protocol.md.
+import { putU32, u32At } from './integers.js';
 import { malformed } from './table.js';
 
 export const FRAME_HEADER_BYTES = 16;
@@ -126,17 +127,4 @@ export function frameOf(
   writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
   frame.set(body, FRAME_HEADER_BYTES);
   return frame;
-}
-
-function u32At(bytes: Uint8Array, at: number): number {
-  return (
-    ((bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8) | ((bytes[at + 2] ?? 0) << 16) | ((bytes[at + 3] ?? 0) << 24)) >>> 0
-  );
-}
-
-export function putU32(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value;
-  bytes[at + 1] = value >>> 8;
-  bytes[at + 2] = value >>> 16;
-  bytes[at + 3] = value >>> 24;
 }

@@ -8,10 +8,12 @@
 // Little-endian. `length` counts head and tail. `number` counts the frames of the connection, from 0. Checksums are CRC-32:
 // `prefix_crc` of the 20 bytes before it, `body_crc` of head and tail. Log records and snapshot chunks have their own
 // checksums, which their receiver verifies anyhow: a tail of these is left out of `body_crc`, so that no bulk is read twice.
+
 import { crc32 } from 'node:zlib';
 import type { OwnBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { type Entry, HEALTH, type Health, type Message } from '../raft/messages.js';
+import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table.js';
 
 export const PEER_PREFIX_BYTES = 24;
@@ -47,21 +49,20 @@ export interface PeerPrefix {
 
 /** @throws EraftError ERAFT_BAD_REQUEST before a single byte of the frame has to be held, or a length is believed */
 export function readPeerPrefix(bytes: Uint8Array, at: number, frameBytesMax: number): PeerPrefix {
-  const view = new DataView(bytes.buffer, bytes.byteOffset + at, PEER_PREFIX_BYTES);
-  const version = view.getUint8(13);
+  const version = bytes[at + 13] ?? 0;
   if (version !== PEER_VERSION) throw malformed(`frame version ${version}, known is ${PEER_VERSION}`);
-  if (crc32(bytes.subarray(at, at + PREFIX_CRC_AT)) !== view.getUint32(PREFIX_CRC_AT, true)) {
+  if (crc32(bytes.subarray(at, at + PREFIX_CRC_AT)) !== u32At(bytes, at + PREFIX_CRC_AT)) {
     throw malformed('frame prefix fails its checksum');
   }
-  const length = view.getUint32(0, true);
-  const headLength = view.getUint32(4, true);
-  const kind = view.getUint8(12);
+  const length = u32At(bytes, at);
+  const headLength = u32At(bytes, at + 4);
+  const kind = bytes[at + 12] ?? 0;
   if (kind < PEER_FRAME.hello || kind > PEER_FRAME.groupWords) throw malformed(`frame kind ${kind}`);
-  if (view.getUint16(14, true) !== 0) throw malformed('frame prefix with unknown bits');
+  if (u16At(bytes, at + 14) !== 0) throw malformed('frame prefix with unknown bits');
   if (length > frameBytesMax) throw malformed(`frame of ${length} bytes, at most ${frameBytesMax} are taken`);
   if (headLength > length) throw malformed(`head of ${headLength} bytes in a frame of ${length}`);
-  const bodyCrc = view.getUint32(BODY_CRC_AT, true);
-  return { length, headLength, bodyCrc, kind, number: view.getUint32(NUMBER_AT, true) };
+  const bodyCrc = u32At(bytes, at + BODY_CRC_AT);
+  return { length, headLength, bodyCrc, kind, number: u32At(bytes, at + NUMBER_AT) };
 }
 
 /** @throws EraftError ERAFT_BAD_REQUEST when head and tail are not what was sent */
@@ -81,22 +82,20 @@ function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
  * @param tail - its bytes; of log records and snapshot chunks, which are checked by themselves, their length is enough
  */
 export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array | number): Uint8Array {
-  const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
   const headLength = frame.length - PEER_PREFIX_BYTES;
   const bytes = typeof tail === 'number' ? NOTHING : tail;
-  view.setUint32(0, headLength + (typeof tail === 'number' ? tail : tail.length), true);
-  view.setUint32(4, headLength, true);
-  view.setUint32(BODY_CRC_AT, bodyCrcOf(kind, frame.subarray(PEER_PREFIX_BYTES), bytes), true);
-  view.setUint8(12, kind);
-  view.setUint8(13, PEER_VERSION);
+  putU32(frame, 0, headLength + (typeof tail === 'number' ? tail : tail.length));
+  putU32(frame, 4, headLength);
+  putU32(frame, BODY_CRC_AT, bodyCrcOf(kind, frame.subarray(PEER_PREFIX_BYTES), bytes));
+  frame[12] = kind;
+  frame[13] = PEER_VERSION;
   return frame;
 }
 
 /** Gives a sealed frame its place on the connection that it leaves on, and the prefix its checksum. */
 export function numberPeerFrame(sealed: Uint8Array, number: number): void {
-  const view = new DataView(sealed.buffer, sealed.byteOffset, PEER_PREFIX_BYTES);
-  view.setUint32(NUMBER_AT, number, true);
-  view.setUint32(PREFIX_CRC_AT, crc32(sealed.subarray(0, PREFIX_CRC_AT)), true);
+  putU32(sealed, NUMBER_AT, number);
+  putU32(sealed, PREFIX_CRC_AT, crc32(sealed.subarray(0, PREFIX_CRC_AT)));
 }
 
 const NOTHING = new Uint8Array(0);
@@ -211,7 +210,7 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
   const messages: IncomingMessage[] = [];
   let start = 0;
   for (let i = 0; i < count; i++) {
-    const incoming = readMessage(table.view, vector.start + i * RAFT_MESSAGE_BYTES, start);
+    const incoming = readMessage(head, vector.start + i * RAFT_MESSAGE_BYTES, start);
     if (incoming.end > tailLength) throw malformed('records reach beyond the tail');
     messages.push(incoming);
     start = incoming.end;
@@ -220,34 +219,34 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
   return messages;
 }
 
-function readMessage(view: DataView, at: number, start: number): IncomingMessage {
-  const type = TYPES[view.getUint8(at) - 1];
-  if (type === undefined) throw malformed(`Raft message type ${view.getUint8(at)}`);
-  const flags = view.getUint8(at + 1);
+function readMessage(head: Uint8Array, at: number, start: number): IncomingMessage {
+  const type = TYPES[(head[at] ?? 0) - 1];
+  if (type === undefined) throw malformed(`Raft message type ${head[at] ?? 0}`);
+  const flags = head[at + 1] ?? 0;
   if (flags > FLAGS_MAX) throw malformed(`Raft message flags ${flags}`);
   const entries: Entry[] = [];
-  const message = readBody(view, at, type, flags, entries);
+  const message = readBody(head, at, type, flags, entries);
   if (message.from === 0 || message.to === 0) throw malformed('a Raft message from or to nobody');
-  const recordBytes = view.getUint32(at + 104, true);
+  const recordBytes = u32At(head, at + 104);
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('an append that ends before it begins');
     if (recordBytes > 0 !== message.last > message.index) throw malformed('an append and its records differ');
   } else if (recordBytes > 0) throw malformed(`records behind a ${type}`);
-  return { group: view.getUint32(at + 4, true), message, entries, start, end: start + recordBytes };
+  return { group: u32At(head, at + 4), message, entries, start, end: start + recordBytes };
 }
 
-function readBody(view: DataView, at: number, type: Message['type'], flags: number, entries: Entry[]): Message {
+function readBody(head: Uint8Array, at: number, type: Message['type'], flags: number, entries: Entry[]): Message {
   const granted = (flags & GRANTED) !== 0;
   const health = HEALTH[flags >> HEALTH_SHIFT] as Health;
-  const from = readU64(view, at + 8);
-  const to = readU64(view, at + 16);
-  const term = readU64(view, at + 24);
-  const session = readU64(view, at + 32);
-  const index = readU64(view, at + 40);
-  const logTerm = readU64(view, at + 48);
-  const commit = readU64(view, at + 64);
-  const truncatable = readU64(view, at + 72);
-  const round = readU64(view, at + 80);
+  const from = readU64(head, at + 8);
+  const to = readU64(head, at + 16);
+  const term = readU64(head, at + 24);
+  const session = readU64(head, at + 32);
+  const index = readU64(head, at + 40);
+  const logTerm = readU64(head, at + 48);
+  const commit = readU64(head, at + 64);
+  const truncatable = readU64(head, at + 72);
+  const round = readU64(head, at + 80);
   switch (type) {
     case 'preVote':
     case 'vote':
@@ -256,7 +255,7 @@ function readBody(view: DataView, at: number, type: Message['type'], flags: numb
     case 'voteReply':
       return { type, from, to, term, granted };
     case 'append': {
-      const last = readU64(view, at + 56);
+      const last = readU64(head, at + 56);
       return { type, from, to, term, session, commit, truncatable, round, index, logTerm, entries, last };
     }
     case 'heartbeat':
@@ -264,8 +263,8 @@ function readBody(view: DataView, at: number, type: Message['type'], flags: numb
     case 'snapshot':
       return { type, from, to, term, session, commit, truncatable, round, index, logTerm };
     case 'appendReply': {
-      const hintIndex = readU64(view, at + 88);
-      const hintTerm = readU64(view, at + 96);
+      const hintIndex = readU64(head, at + 88);
+      const hintTerm = readU64(head, at + 96);
       return { type, from, to, term, session, granted, index, hintIndex, hintTerm, round, health };
     }
     case 'heartbeatReply':

@@ -3,6 +3,7 @@ import { ERRORS, type ErrorCode, errorCodeOf } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
+import { u32At } from './integers.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { malformed, TableReader } from './table.js';
 
@@ -166,7 +167,7 @@ function labelsOf(json: string): Labels {
 
 function idsOf(table: TableReader, slot: number): number[] {
   const { start, count } = table.vector(slot, 4);
-  return Array.from({ length: count }, (_, i) => table.view.getUint32(start + 4 * i, true));
+  return Array.from({ length: count }, (_, i) => u32At(table.bytes, start + 4 * i));
 }
 
 function uidsOf(text: string): Uid[] {

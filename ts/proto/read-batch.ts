@@ -8,9 +8,11 @@
 // 18  zero u16             36  -> data u32             48 + 4 n  length u32, then data
 // 20  -> vtable i32 = 16
 // ```
+
 import type { Bytes } from '../base/bytes.js';
 import { EntryReader } from './entries.js';
 import { FRAME_HEADER_BYTES } from './frame.js';
+import { u32At } from './integers.js';
 import { ByteScratch, WordScratch } from './scratch.js';
 import { malformed, TableReader } from './table.js';
 
@@ -125,7 +127,7 @@ export function decodeReadKeys(body: Uint8Array): Uint8Array[] {
   const keys: Uint8Array[] = [];
   let at = data.start;
   for (let i = 0; i < lengths.count; i++) {
-    const end = at + table.view.getUint32(lengths.start + 4 * i, true);
+    const end = at + u32At(table.bytes, lengths.start + 4 * i);
     if (end > data.start + data.count) throw malformed('key longer than the data');
     keys.push(body.subarray(at, end));
     at = end;

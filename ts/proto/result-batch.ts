@@ -1,5 +1,7 @@
 // ResultBatch: the answer to one CommandBatch, read in one pass without an object per command.
+
 import type { OwnBytes } from '../base/bytes.js';
+import { u16At, u32At } from './integers.js';
 import { copyOf, malformed, readI64, readU64, type Span, TableReader } from './table.js';
 
 /** What became of a whole batch. */
@@ -64,26 +66,26 @@ export class ResultReader {
 
   /** Counts, kinds and lengths agree with each other. */
   #check(dataBytes: number): void {
-    const view = this.#table.view;
+    const body = this.#table.bytes;
     let conditions = 0; // still to follow, of the transaction before
     let commands = 0;
     let bytes = 0;
     for (let i = 0; i < this.#results.count; i++) {
       const at = this.#results.start + i * RESULT_BYTES;
-      const flags = view.getUint8(at + 1);
-      const valueBytes = view.getUint32(at + 4, true);
-      if (view.getUint8(at) > COMMAND_STATUS.tooMuchWork) throw malformed('unknown status of a command');
+      const flags = body[at + 1] ?? 0;
+      const valueBytes = u32At(body, at + 4);
+      if ((body[at] ?? 0) > COMMAND_STATUS.tooMuchWork) throw malformed('unknown status of a command');
       if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('value of an absent entry');
       if ((flags & OF_CONDITION) !== 0) {
         if (conditions-- === 0) throw malformed('condition without its transaction');
       } else {
         if (conditions !== 0) throw malformed('transaction without its conditions');
-        if (view.getUint8(at) === COMMAND_STATUS.conditionFailed) conditions = view.getUint16(at + 2, true);
+        if ((body[at] ?? 0) === COMMAND_STATUS.conditionFailed) conditions = u16At(body, at + 2);
         commands++;
       }
       if ((flags & LEFT_OUT) === 0) bytes += valueBytes;
-      readU64(view, at + 8);
-      readI64(view, at + 16);
+      readU64(body, at + 8);
+      readI64(body, at + 16);
     }
     if (conditions !== 0) throw malformed('transaction without its conditions');
     if (this.hasResults && commands !== this.count) throw malformed('results and count differ');
@@ -100,36 +102,36 @@ export class ResultReader {
   }
 
   get commandStatus(): number {
-    return this.#table.view.getUint8(this.#at);
+    return this.#table.bytes[this.#at] ?? 0;
   }
 
   /** An entry comes with this result. */
   get present(): boolean {
-    return (this.#table.view.getUint8(this.#at + 1) & PRESENT) !== 0;
+    return ((this.#table.bytes[this.#at + 1] ?? 0) & PRESENT) !== 0;
   }
 
   /** The value of the present entry is not here: the answer would have been too large. */
   get leftOut(): boolean {
-    return (this.#table.view.getUint8(this.#at + 1) & LEFT_OUT) !== 0;
+    return ((this.#table.bytes[this.#at + 1] ?? 0) & LEFT_OUT) !== 0;
   }
 
   /** Length of the present entry's value. */
   get valueBytes(): number {
-    return this.#table.view.getUint32(this.#at + 4, true);
+    return u32At(this.#table.bytes, this.#at + 4);
   }
 
   /** Failed conditions that follow, or the position of this failed condition. */
   get conditionCount(): number {
-    return this.#table.view.getUint16(this.#at + 2, true);
+    return u16At(this.#table.bytes, this.#at + 2);
   }
 
   /** Of the entry. */
   get revision(): number {
-    return readU64(this.#table.view, this.#at + 8);
+    return readU64(this.#table.bytes, this.#at + 8);
   }
 
   get number(): number {
-    return readI64(this.#table.view, this.#at + 16);
+    return readI64(this.#table.bytes, this.#at + 16);
   }
 
   /** The value of the entry, in memory of its own; empty when it was left out. */

@@ -1,10 +1,12 @@
 // The map of shards: which group has which keys. Compact, since a store may have 100,000 shards: of each start, only what differs from the
 // start before it.
+
 import { Builder } from 'flatbuffers';
 import { compareBytes } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
+import { u16At, u32At } from './integers.js';
 import { malformed, type Span, TableReader } from './table.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -94,20 +96,19 @@ function sharedBytes(a: Uint8Array, b: Uint8Array): number {
  */
 export function decodeShardMap(body: Uint8Array): ShardMap {
   const table = new TableReader(body);
-  const { view } = table;
   const headers = table.vector(1, HEADER_BYTES);
   const data = table.vector(2, 1);
   if (headers.count === 0) throw malformed('a map without shards');
-  const starts = new Uint8Array(startsBytes(view, headers, data));
+  const starts = new Uint8Array(startsBytes(body, headers, data));
   const shards: { start: Uint8Array; group: number }[] = [];
   const groups = new Set<number>();
   let before = starts.subarray(0, 0);
   let from = data.start;
   let to = 0;
   for (let at = headers.start; shards.length < headers.count; at += HEADER_BYTES) {
-    const group = view.getUint32(at, true);
-    const shared = view.getUint16(at + 4, true);
-    const length = view.getUint16(at + 6, true);
+    const group = u32At(body, at);
+    const shared = u16At(body, at + 4);
+    const length = u16At(body, at + 6);
     if (shared > before.length) throw malformed('a shard that shares more than there is');
     const start = starts.subarray(to, to + shared + length);
     for (let i = 0; i < shared; i++) start[i] = before[i] ?? 0;
@@ -125,12 +126,12 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
 }
 
 /** Of all starts, once they are whole. */
-function startsBytes(view: DataView, headers: Span, data: Span): number {
+function startsBytes(body: Uint8Array, headers: Span, data: Span): number {
   let bytes = 0;
   let sent = 0;
   for (let at = headers.start; at < headers.start + headers.count * HEADER_BYTES; at += HEADER_BYTES) {
-    const length = view.getUint16(at + 6, true);
-    const whole = view.getUint16(at + 4, true) + length;
+    const length = u16At(body, at + 6);
+    const whole = u16At(body, at + 4) + length;
     if (whole > LIMITS.keyBytesMax) throw malformed(`a shard that starts with a key of ${whole} bytes`);
     sent += length;
     bytes += whole;

@@ -2,8 +2,10 @@
 //
 // A table: root offset u32 -> table; there an i32 back to its vtable (u16 size of the vtable, u16 size of the table, u16
 // per field: its offset in the table, 0 = absent); vectors and strings stand behind a forward u32, with a u32 count first.
+
 import type { OwnBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import { i32At, u16At, u32At } from './integers.js';
 
 const TWO_32 = 0x1_0000_0000;
 const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -24,7 +26,6 @@ const NOTHING: Span = { start: 0, count: 0 };
 /** The root table of `bytes`. Every access is checked against the ends of table and bytes. @throws ERAFT_BAD_REQUEST */
 export class TableReader {
   readonly bytes: Uint8Array;
-  readonly view: DataView;
   readonly #table: number;
   readonly #tableBytes: number;
   readonly #vtable: number;
@@ -33,15 +34,14 @@ export class TableReader {
   /** @param from - of the offset that leads to the table, if it is not the root: an element of a vector */
   constructor(bytes: Uint8Array, from = 0) {
     this.bytes = bytes;
-    this.view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const end = bytes.length;
     if (end < 8) throw malformed('too short for a table');
-    const table = from + this.view.getUint32(from, true);
+    const table = from + u32At(this.bytes, from);
     if (table < from + 4 || table > end - 4) throw malformed('root outside of the frame');
-    const vtable = table - this.view.getInt32(table, true);
+    const vtable = table - i32At(this.bytes, table);
     if (vtable < 0 || vtable > end - 4) throw malformed('vtable outside of the frame');
-    this.#vtableBytes = this.view.getUint16(vtable, true);
-    this.#tableBytes = this.view.getUint16(vtable + 2, true);
+    this.#vtableBytes = u16At(this.bytes, vtable);
+    this.#tableBytes = u16At(this.bytes, vtable + 2);
     if (this.#vtableBytes < 4 || this.#vtableBytes % 2 !== 0 || vtable + this.#vtableBytes > end) {
       throw malformed('vtable of a wrong size');
     }
@@ -54,7 +54,7 @@ export class TableReader {
   #field(slot: number, size: number): number {
     const entry = 4 + 2 * slot;
     if (entry + 2 > this.#vtableBytes) return 0;
-    const offset = this.view.getUint16(this.#vtable + entry, true);
+    const offset = u16At(this.bytes, this.#vtable + entry);
     if (offset === 0) return 0;
     if (offset < 4 || offset + size > this.#tableBytes) throw malformed('field outside of its table');
     return this.#table + offset;
@@ -63,7 +63,7 @@ export class TableReader {
   /** @param absent - the default that the schema gives the field */
   u8(slot: number, absent = 0): number {
     const at = this.#field(slot, 1);
-    return at === 0 ? absent : this.view.getUint8(at);
+    return at === 0 ? absent : (this.bytes[at] ?? 0);
   }
 
   bool(slot: number): boolean {
@@ -72,38 +72,38 @@ export class TableReader {
 
   u16(slot: number): number {
     const at = this.#field(slot, 2);
-    return at === 0 ? 0 : this.view.getUint16(at, true);
+    return at === 0 ? 0 : u16At(this.bytes, at);
   }
 
   u32(slot: number, absent = 0): number {
     const at = this.#field(slot, 4);
-    return at === 0 ? absent : this.view.getUint32(at, true);
+    return at === 0 ? absent : u32At(this.bytes, at);
   }
 
   u64(slot: number): number {
     const at = this.#field(slot, 8);
-    return at === 0 ? 0 : readU64(this.view, at);
+    return at === 0 ? 0 : readU64(this.bytes, at);
   }
 
   /** A field of any 64 bits, as two halves: for bit sets, which need no number. */
   u64Halves(slot: number): readonly [low: number, high: number] {
     const at = this.#field(slot, 8);
-    return at === 0 ? [0, 0] : [this.view.getUint32(at, true), this.view.getUint32(at + 4, true)];
+    return at === 0 ? [0, 0] : [u32At(this.bytes, at), u32At(this.bytes, at + 4)];
   }
 
   /** The same as 16 hex digits: for ids. */
   hex(slot: number): string {
-    const at = this.#field(slot, 8);
-    return (at === 0 ? 0n : this.view.getBigUint64(at, true)).toString(16).padStart(16, '0');
+    const [low, high] = this.u64Halves(slot);
+    return (BigInt(high) * BigInt(TWO_32) + BigInt(low)).toString(16).padStart(16, '0');
   }
 
   /** A vector of elements of `size` bytes; wholly inside the bytes. */
   vector(slot: number, size: number): Span {
     const at = this.#field(slot, 4);
     if (at === 0) return NOTHING;
-    const place = at + this.view.getUint32(at, true);
+    const place = at + u32At(this.bytes, at);
     if (place <= at || place > this.bytes.length - 4) throw malformed('vector outside of the frame');
-    const count = this.view.getUint32(place, true);
+    const count = u32At(this.bytes, place);
     if (count * size > this.bytes.length - place - 4) throw malformed('vector longer than the frame');
     return { start: place + 4, count };
   }
@@ -121,15 +121,15 @@ export class TableReader {
 }
 
 /** @throws ERAFT_BAD_REQUEST from 2^53 on: no counter of eraft gets there */
-export function readU64(view: DataView, at: number): number {
-  const value = view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_32;
+export function readU64(bytes: Uint8Array, at: number): number {
+  const value = u32At(bytes, at) + u32At(bytes, at + 4) * TWO_32;
   if (value > Number.MAX_SAFE_INTEGER) throw malformed('number beyond 2^53');
   return value;
 }
 
 /** @throws ERAFT_BAD_REQUEST outside of the safe integers */
-export function readI64(view: DataView, at: number): number {
-  const value = view.getUint32(at, true) + view.getInt32(at + 4, true) * TWO_32;
+export function readI64(bytes: Uint8Array, at: number): number {
+  const value = u32At(bytes, at) + i32At(bytes, at + 4) * TWO_32;
   if (!Number.isSafeInteger(value)) throw malformed('number beyond 2^53');
   return value;
 }

@@ -19,7 +19,7 @@ export class Configurations {
   /** @param recorded - with their indexes, ascending; the first one is committed */
   constructor(recorded: readonly (readonly [index: number, conf: ConfState])[]) {
     this.#recorded = recorded.map(([index, conf]) => ({ index, configuration: new Configuration(conf) }));
-    this.#current = this.#last.configuration;
+    this.#current = this.#last().configuration;
   }
 
   get current(): Configuration {
@@ -28,7 +28,7 @@ export class Configurations {
 
   /** Of the record that the current one is from. */
   get index(): number {
-    return this.#last.index;
+    return this.#last().index;
   }
 
   /** Of the first one. The group has committed that far, though this log may not know it yet. */
@@ -51,13 +51,13 @@ export class Configurations {
   append(index: number, conf: ConfState): void {
     invariant(index > this.index, 'configurations are recorded in order', index, this.index);
     this.#recorded.push({ index, configuration: new Configuration(conf) });
-    this.#current = this.#last.configuration;
+    this.#current = this.#last().configuration;
   }
 
   truncateAfter(index: number): void {
     if (this.index <= index) return;
     while (this.#recorded.length > 1 && this.index > index) this.#recorded.pop();
-    this.#current = this.#last.configuration;
+    this.#current = this.#last().configuration;
   }
 
   /** Those that were superseded up to here are of no use any more. */
@@ -68,10 +68,10 @@ export class Configurations {
   /** The log begins behind a snapshot, which holds this one. */
   restore(index: number, conf: ConfState): void {
     this.#recorded = [{ index, configuration: new Configuration(conf) }];
-    this.#current = this.#last.configuration;
+    this.#current = this.#last().configuration;
   }
 
-  get #last(): Recorded {
+  #last(): Recorded {
     const last = this.#recorded.at(-1);
     invariant(last !== undefined, 'there is always a configuration');
     return last;

@@ -42,7 +42,7 @@ export class Following {
   //          Completeness (§5.4.3), and rises only by appends of this term whose preceding entry matched (Log Matching).
   // Rests:   #proven belongs to one term: a new term makes a new Following. durable falls with each truncation.
   // Checked: transcripts/follower-disk-slow.txt; rules.test.ts, rule 2; random.test.ts, when a granted reply leaves.
-  get #promised(): number {
+  #promised(): number {
     return Math.min(this.#log.durable, this.#proven);
   }
 
@@ -131,15 +131,15 @@ export class Following {
 
   /** Would takeReply return one? */
   get owes(): boolean {
-    return this.#echoOwed || this.#canAcknowledge;
+    return this.#echoOwed || this.#canAcknowledge();
   }
 
   /** What the leader should hear now, if anything. A read round is repeated at once, whatever the disk does. */
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
     if (!this.owes) return null;
-    const acknowledges = this.#canAcknowledge;
+    const acknowledges = this.#canAcknowledge();
     const [from, to, term, session, round] = [this.#id, this.#leader, this.#term, this.#session, this.#round];
-    const index = this.#promised;
+    const index = this.#promised();
     this.#echoOwed = false;
     if (!acknowledges) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
     this.#ackOwed = this.#log.durable < this.#proven;
@@ -148,8 +148,8 @@ export class Following {
     return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
   }
 
-  get #canAcknowledge(): boolean {
-    return this.#ackOwed && (this.#log.durable >= this.#proven || this.#promised > this.#acked);
+  #canAcknowledge(): boolean {
+    return this.#ackOwed && (this.#log.durable >= this.#proven || this.#promised() > this.#acked);
   }
 
   /** A read round that is new is repeated at once. */

@@ -41,7 +41,7 @@ export class Handout {
       !outbox.empty ||
       ballot.changed ||
       log.handed < log.last ||
-      this.#apply < this.#applicable ||
+      this.#apply < this.#applicable() ||
       reads.concluded ||
       followership.installIsDue(ballot.durable) ||
       (leadership?.news ?? followership.owes)
@@ -54,7 +54,7 @@ export class Handout {
     const append = log.handOut();
     const hardState = ballot.take(append.length > 0, log.applicable);
     const messages = outbox.take(ballot.durable);
-    this.#apply = this.#applicable;
+    this.#apply = this.#applicable();
     return {
       hardState,
       append,
@@ -71,7 +71,7 @@ export class Handout {
   }
 
   /** Up to where entries may be applied. */
-  get #applicable(): number {
+  #applicable(): number {
     const { log, followership } = this.#parts;
     return followership.installing ? this.#apply : log.applicable;
   }

@@ -114,16 +114,16 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #count(): void {
     this.#taken += 1;
     if (this.#taken === 1) this.#hub.turnLater(this);
-    if (this.#rests) this.#front.pause();
+    if (this.#rests()) this.#front.pause();
   }
 
-  get #rests(): boolean {
+  #rests(): boolean {
     return this.#taken >= this.#hub.limits.framesInFlightMax;
   }
 
   /** Others have had their turn. */
   turned(): void {
-    const rested = this.#rests;
+    const rested = this.#rests();
     this.#taken = 0;
     if (rested && !this.#paused) this.#front.resume();
   }
@@ -133,7 +133,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (!this.#paused || this.#front.bufferedBytes > this.#hub.limits.pauseBytes / 2) return;
     this.#stopTimer();
     this.#paused = false;
-    if (!this.#rests) this.#front.resume();
+    if (!this.#rests()) this.#front.resume();
   }
 
   closed(code: number): void {

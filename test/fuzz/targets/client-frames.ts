@@ -74,11 +74,7 @@ export const CLIENT_FRAMES: Target = {
     decode(body) {
       const table = new TableReader(body);
       const { start, count } = table.vector(4, 8);
-      return [
-        table.u64Halves(3),
-        table.string(5, 64),
-        count > 0 && [readU64(table.view, start), readI64(table.view, start)],
-      ];
+      return [table.u64Halves(3), table.string(5, 64), count > 0 && [readU64(body, start), readI64(body, start)]];
     },
   }),
   hello: clientFrame(decodeHello, encodeHello, {
