@@ -419,6 +419,7 @@ export interface EngineOptions {
   tailBytes: number
   frameBytesMax: number
   directIo: boolean
+  pollMicros: number
   cacheBytes: number
   memtableBytes: number
   /** 'lz4', 'zstd' or 'none'. */
@@ -502,3 +503,9 @@ export interface EngineStats {
   /** Absent while a burst is being applied. */
   storeSessions?: number
 }
+
+/** Lets another thread have this processor, if one waits for it. */
+export declare function giveWay(): void
+
+/** Whether this process may keep a processor busy at no cost to itself: it has several, and no quota that is less than all of them. */
+export declare function hasProcessorsToSpare(): boolean

@@ -129,7 +129,8 @@ test('every tuning value of storage, replica and server is an option, with their
   const byName = new Map(OPTIONS.map((option) => [option.name, option]));
   assert.equal(byName.size, OPTIONS.length, 'no name twice');
   for (const [name, value] of Object.entries({ ...STORAGE_DEFAULTS, ...REPLICA_LIMITS, ...SERVER_LIMITS })) {
-    assert.equal(byName.get(name)?.default, value, name);
+    assert.ok(byName.has(name), name);
+    if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name); // that one depends on the machine
   }
   const config = serveConfig(load());
   assert.deepEqual(config.storage, STORAGE_DEFAULTS);

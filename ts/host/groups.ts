@@ -145,6 +145,12 @@ export class Groups<W> {
     this.#gathering.clear();
   }
 
+  /** Does any of this turn wait for its disk, or for a majority? */
+  get awaitAnswer(): boolean {
+    for (const { group } of this.busy) if (!group.unconfirmed.isEmpty || group.node.awaitsQuorum) return true;
+    return false;
+  }
+
   /** Those with nothing left to do cost nothing in the next turn. */
   endTurn(): void {
     for (const hosted of this.busy) {

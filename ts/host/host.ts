@@ -255,6 +255,7 @@ export class Host<W> {
   wake(): void {
     if (this.#turnAsked || this.#stopped) return;
     this.#turnAsked = true;
+    this.#options.vigil?.end();
     this.#options.clock.endOfTurn(() => this.#turn());
   }
 
@@ -313,6 +314,7 @@ export class Host<W> {
       this.#service?.beforeTurn();
       for (const { group } of busy) group.propose();
       this.#work();
+      if (!this.#turnAsked) this.#options.vigil?.begin(this.#groups.awaitAnswer ? 'answer' : 'request');
       this.#groups.endTurn();
     } catch (error) {
       this.fail(error);
@@ -365,6 +367,7 @@ export class Host<W> {
 
   #tick(now: number, afterPause: boolean): void {
     if (this.#stopped) return;
+    this.#options.vigil?.end(true);
     try {
       this.#shared.convoy.disband();
       this.#admission.goOnWithNotes();

@@ -11,6 +11,7 @@ import type { Group, GroupListener } from './group.js';
 import type { HostTimes, ReplicaLimits } from './options.js';
 import type { SnapshotFiles } from './snapshot-files.js';
 import type { Tags } from './tags.js';
+import type { Vigil } from './vigil.js';
 
 export type { GroupListener } from './group.js';
 
@@ -49,6 +50,8 @@ export interface HostOptions {
   readonly snapshotFiles: (group: number, tags: Tags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
+  /** Without one, the event loop sleeps between turns. */
+  readonly vigil?: Vigil | undefined;
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: ReplicaLimits;

@@ -103,6 +103,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   /** Its log was damaged, and it does not vote yet. */
   readonly logDamaged: 0 | 1;
   readonly syncPendingSeconds: number;
+  /** Cumulative: the event loop went round only so as not to sleep. */
+  readonly polledSeconds: number;
   /** Cumulative: log records proposed here, and the batches, commands and bytes in them. */
   readonly proposals: number;
   readonly proposedBatches: number;

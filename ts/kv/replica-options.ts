@@ -8,9 +8,17 @@ import { type Logger, SILENT } from '../base/logger.js';
 import { checkedToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { checkHostOptions, HOST_TIMES, type HostTimes, REPLICA_LIMITS, type ReplicaLimits } from '../host/options.js';
+import { Vigil } from '../host/vigil.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { openStorage, type Storage, type StorageOptions, type StorageTuning } from '../storage/index.js';
+import {
+  loadScheduler,
+  openStorage,
+  STORAGE_DEFAULTS,
+  type Storage,
+  type StorageOptions,
+  type StorageTuning,
+} from '../storage/index.js';
 import { whyNotNode } from '../tls/identity.js';
 import { loadTls } from '../tls/load.js';
 import type { TlsOptions } from '../tls/options.js';
@@ -125,6 +133,13 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
     build,
     open: (more) => open({ ...options, ...more }),
   };
+}
+
+/** None in virtual time, which does not pass while the event loop goes round. */
+export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): Vigil | undefined {
+  const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
+  if (micros === 0 || environment?.clock !== undefined) return undefined;
+  return new Vigil({ clock, longestMs: micros / 1_000, giveWay: loadScheduler().giveWay });
 }
 
 /** @throws EraftError (rejects) ERAFT_TLS */

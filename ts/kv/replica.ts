@@ -6,6 +6,7 @@ import { SILENT } from '../base/logger.js';
 import { clearInterval, setInterval } from '../base/timers.js';
 import { Host } from '../host/host.js';
 import { StorageSnapshots } from '../host/storage-snapshots.js';
+import type { Vigil } from '../host/vigil.js';
 import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
@@ -16,7 +17,7 @@ import { openFolder } from './data-folder.js';
 import { leave } from './departure.js';
 import { Counters, type MetricsSnapshot } from './metrics.js';
 import type { Pending } from './pending.js';
-import { checked, folderOf, type ReplicaOptions, tlsOf } from './replica-options.js';
+import { checked, folderOf, type ReplicaOptions, tlsOf, vigilOf } from './replica-options.js';
 import { KvService, type LeaderHint } from './service.js';
 import { shardsHere } from './shard-list.js';
 import type { ReplicaRole } from './status.js';
@@ -48,6 +49,7 @@ export class ReplicaNode {
   readonly #clock: Clock;
   readonly #counters: Counters;
   readonly #vitals: VitalSigns | undefined;
+  readonly #vigil: Vigil | undefined;
   #closing: Promise<void> | null = null;
   /** Of calls that wait until this replica is ready. */
   readonly #waiting = new Set<(error: EraftError | null) => void>();
@@ -64,6 +66,7 @@ export class ReplicaNode {
     this.#clock = parts.clock;
     this.#counters = parts.counters;
     this.#vitals = parts.vitals;
+    this.#vigil = parts.vigil;
     let known: LeaderHint = parts.service.leader;
     parts.service.onLeaderChange((leader) => {
       if (leader === known) return;
@@ -93,6 +96,7 @@ export class ReplicaNode {
       const network = settings.network(id);
       const { limits, times, clientAddress, labels, build } = settings;
       const founders = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
+      const vigil = vigilOf(options, clock);
       const host = new Host<Pending>({
         id,
         founders,
@@ -102,6 +106,7 @@ export class ReplicaNode {
         snapshotFiles: (group, tags) => new StorageSnapshots(storage.snapshots, group, tags),
         network,
         clock,
+        vigil,
         random,
         logger,
         limits,
@@ -142,7 +147,7 @@ export class ReplicaNode {
         onFailed: (error) => emitSafely(events, 'failed', error),
       });
       const node = new ReplicaNode(
-        { id, service, host, storage, network, clock, counters, vitals, tls, certificates },
+        { id, service, host, storage, network, clock, counters, vitals, vigil, tls, certificates },
         events,
       );
       await host.start(service);
@@ -224,6 +229,7 @@ export class ReplicaNode {
       diskFull: diskFull ? 1 : 0,
       logDamaged: this.#host.logDamaged ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
+      polledSeconds: (this.#vigil?.polledMs ?? 0) / 1e3,
       ...worstOf(this.certificates),
       ...counts,
       ...this.#vitals?.machine(),
@@ -291,6 +297,7 @@ interface Parts {
   readonly clock: Clock;
   readonly counters: Counters;
   readonly vitals: VitalSigns | undefined;
+  readonly vigil: Vigil | undefined;
   readonly tls: Tls | undefined;
   readonly certificates: Set<Tls>;
 }

@@ -67,6 +67,11 @@ export abstract class LeaderView extends LogMarks {
     if (hasCalled) this.handedOver = term;
   }
 
+  /** It leads, and an entry or a read waits for followers. */
+  get awaitsQuorum(): boolean {
+    return this.leadership?.awaitsQuorum ?? false;
+  }
+
   /** Has the fittest follower lead instead, as this replica is going to leave. False: there is none, or it does not lead. */
   handOver(): boolean {
     return this.leadership?.handOver('full', this.candidacy.health, true) ?? false;

@@ -183,6 +183,11 @@ export class Leadership {
     this.#advance();
   }
 
+  /** An entry or a read waits for followers. */
+  get awaitsQuorum(): boolean {
+    return this.#log.commit < this.#log.last || this.#reads.isOpen;
+  }
+
   /** A read waits for a round. */
   readAsked(): void {
     this.#news = true;

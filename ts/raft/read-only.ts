@@ -32,6 +32,11 @@ export class ReadOnly {
     return this.#asked.length > 0;
   }
 
+  /** Does a round wait for its quorum? */
+  get isOpen(): boolean {
+    return this.#open.length > 0;
+  }
+
   /** Is there anything to tell the host? */
   get concluded(): boolean {
     return this.#answered.length > 0 || this.#lost.length > 0;

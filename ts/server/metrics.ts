@@ -285,6 +285,11 @@ export class Metrics {
       'Time in which the event loop was not idle',
       () => performance.eventLoopUtilization().active / 1e3,
     );
+    this.#counter(
+      'eraft_event_loop_polling_seconds_total',
+      'That part of the busy time in which the event loop only looked for work (pollMicros)',
+      (now) => now.polledSeconds,
+    );
     this.#gauge('process_start_time_seconds', 'Start of the process, as Unix time', () => performance.timeOrigin / 1e3);
     this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());
     const cpu = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;

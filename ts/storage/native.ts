@@ -44,6 +44,11 @@ export function loadAddon(): Addon {
   throw new EraftError('ERAFT_CONFIG', describeMissing(causes), { cause: causes[0] });
 }
 
+/** What JavaScript cannot ask of the system's scheduler. */
+export function loadScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'> {
+  return loadAddon();
+}
+
 /** A package that is not found at all means that this code has left it: then what the loader says of platforms is no help. */
 function describeMissing(causes: readonly unknown[]): string {
   const platform = `${process.platform}-${process.arch}`;

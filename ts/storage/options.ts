@@ -13,6 +13,8 @@ export interface StorageTuning {
   readonly frameBytesMax: number;
   /** Write the log past the page cache, where the file system can. */
   readonly directIo: boolean;
+  /** So long the event loop and the log's thread look for work before they sleep, while it mostly comes that soon. 0: never. */
+  readonly pollMicros: number;
   /** Memory for reads: three quarters for table blocks, the rest for values that were read lately. */
   readonly cacheBytes: number;
   /** Data in memory before it is flushed to a table; up to three of them exist. */
@@ -41,6 +43,7 @@ export const STORAGE_DEFAULTS: StorageTuning = {
   tailBytes: 64 * MiB,
   frameBytesMax: 1 * MiB, // some 1 ms of a solid state disk
   directIo: true,
+  pollMicros: 0,
   cacheBytes: 128 * MiB,
   memtableBytes: 64 * MiB,
   compression: 'lz4',
@@ -111,6 +114,7 @@ function tuning(o: Optional<StorageTuning>): StorageTuning {
     tailBytes: o.tailBytes ?? d.tailBytes,
     frameBytesMax: o.frameBytesMax ?? d.frameBytesMax,
     directIo: o.directIo ?? d.directIo,
+    pollMicros: o.pollMicros ?? d.pollMicros,
     cacheBytes: o.cacheBytes ?? d.cacheBytes,
     memtableBytes: o.memtableBytes ?? d.memtableBytes,
     compression: o.compression ?? d.compression,

@@ -14,6 +14,7 @@ mod groups;
 mod log;
 mod machine;
 mod options;
+mod processors;
 mod recovery;
 #[cfg(target_os = "linux")]
 mod shortages;

@@ -36,6 +36,7 @@ pub struct EngineOptions {
     pub tail_bytes: f64,
     pub frame_bytes_max: f64,
     pub direct_io: bool,
+    pub poll_micros: f64,
     pub cache_bytes: f64,
     pub memtable_bytes: f64,
     /// 'lz4', 'zstd' or 'none'.
@@ -98,6 +99,7 @@ impl EngineOptions {
             tail_bytes: size("tailBytes", self.tail_bytes)?,
             frame_bytes_max: size("frameBytesMax", self.frame_bytes_max)?,
             direct_io: self.direct_io,
+            poll_micros: integer("pollMicros", self.poll_micros)?,
             cache_bytes: size("cacheBytes", self.cache_bytes)?,
             memtable_bytes: size("memtableBytes", self.memtable_bytes)?,
             compression,

@@ -202,6 +202,7 @@ impl Log {
             frame_bytes_max: 1,
             threads: true,
             direct_io: plan.direct,
+            poll: Duration::ZERO,
             salt: 1,
             repair: Vec::new(),
             clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),

@@ -200,6 +200,7 @@ fn a_log_that_nobody_has_split_off_is_refused() {
         frame_bytes_max: 4 * 1024,
         threads: false,
         direct_io: false,
+        poll: std::time::Duration::ZERO,
         salt: 99,
         repair: Vec::new(),
         clock_micros: Arc::new(|| 0),

@@ -50,6 +50,9 @@ function storage(name: keyof StorageTuning, kind: Kind, about: string): Option {
   return { name, group: 'storage', kind, default: STORAGE_DEFAULTS[name], about };
 }
 
+/** A process of its own may spend what its processors have to spare. A store in the user's process does not, unless told to. */
+export const SERVE_POLL_MICROS = 1_000;
+
 export const OPTIONS: readonly Option[] = [
   general('replica', 'id', integer(1, '<id>'), 1, 'The id of this replica in `peers`.'),
   general(
@@ -202,6 +205,13 @@ export const OPTIONS: readonly Option[] = [
   storage('tailBytes', size, 'How much of the newest log to keep in memory for slower replicas.'),
   storage('readThreads', limit, 'Threads for reads that need the disk.'),
   storage('directIo', flag, "Write the log without the system's page cache."),
+  general(
+    'storage',
+    'pollMicros',
+    integer(0, '<µs>'),
+    undefined,
+    `Threads look for work this long before they sleep, while it mostly comes that soon: idle processor time buys lower latency. 0: never. Default: ${SERVE_POLL_MICROS}; 0 with one processor, or under a CPU quota.`,
+  ),
   storage('frameBytesMax', size, 'Log records are written together up to this size.'),
   storage(
     'inlineBytesMax',

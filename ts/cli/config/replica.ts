@@ -37,6 +37,8 @@ export interface ServeConfig {
   readonly logFormat: string;
   readonly logRepeatsMax: number;
   readonly storage: StorageTuning;
+  /** undefined: as the machine allows. */
+  readonly pollMicros: number | undefined;
   readonly limits: ReplicaLimits;
   readonly server: FrontChoice;
   readonly serverLimits: ServerLimits;
@@ -73,6 +75,7 @@ export function serveConfig(settings: Settings): ServeConfig {
     logFormat: String(value('logFormat')),
     logRepeatsMax: Number(value('logRepeatsMax')),
     storage: chosen(settings, STORAGE_DEFAULTS),
+    pollMicros: value('pollMicros') as number | undefined,
     limits: chosen(settings, REPLICA_LIMITS),
     server: value('server') as FrontChoice,
     serverLimits: chosen(settings, SERVER_LIMITS),

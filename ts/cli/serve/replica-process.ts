@@ -9,9 +9,11 @@ import { VERSION } from '../../base/version.js';
 import { askToJoin } from '../../embed/joining.js';
 import { type Joined, type Newcomer, ReplicaNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
+import { loadScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
 import type { Tls } from '../../tls/tls.js';
 import { SERVING } from '../cluster/replica.js';
+import { SERVE_POLL_MICROS } from '../config/options.js';
 import type { ServeConfig } from '../config/replica.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
 import { stopSignals } from '../hang-up.js';
@@ -117,7 +119,7 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
       auth: config.auth,
       rootToken: config.rootToken,
       logger,
-      storage: config.storage,
+      storage: { ...config.storage, pollMicros: pollMicrosOf(config) },
       limits: config.limits,
       electionTimeoutMs: config.electionTimeoutMs,
       heartbeatIntervalMs: config.heartbeatIntervalMs,
@@ -128,6 +130,11 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
     await server.close();
     throw error;
   }
+}
+
+/** Under a quota, the time that polling takes would be missing for requests. */
+function pollMicrosOf({ pollMicros }: ServeConfig): number {
+  return pollMicros ?? (loadScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
 }
 
 function joining(

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -157,6 +157,7 @@ fn open_log(
         frame_bytes_max: options.frame_bytes_max,
         threads: !options.stepped,
         direct_io: options.direct_io,
+        poll: Duration::from_micros(options.poll_micros),
         salt: options.entropy_u64(24),
         repair: match options.repair {
             true => may_hold(store),

@@ -30,6 +30,8 @@ pub struct Options {
     pub tail_bytes: usize,
     pub frame_bytes_max: usize,
     pub direct_io: bool,
+    /// See `WalOptions::poll`.
+    pub poll_micros: u64,
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,

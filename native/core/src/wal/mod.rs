@@ -45,6 +45,7 @@ mod state;
 mod submit;
 mod threads;
 mod types;
+mod vigil;
 mod writer;
 
 use std::path::Path;
@@ -126,6 +127,7 @@ impl Wal {
     /// Wakes the thread that writes what is queued. Costs nothing while it is at work: it looks at the queue again before
     /// it sleeps. Left out, what is queued waits until that thread wakes by itself.
     pub fn write(&self) {
+        self.shared.write_asked.store(true, Ordering::Relaxed);
         self.shared.wake_writer.notify_one();
     }
 

@@ -46,6 +46,7 @@ pub fn open(
         options,
         notify,
         state: Mutex::new(state),
+        write_asked: AtomicBool::new(false),
         wake_writer: Condvar::new(),
         has_failed: AtomicBool::new(false),
         wake_spares: Condvar::new(),

@@ -23,6 +23,8 @@ pub struct Shared {
     pub state: Mutex<State>,
     /// `state` has a failure. Everybody asks at each call, and must not wait for whoever has the lock.
     pub has_failed: AtomicBool,
+    /// Tells a writer that polls what `wake_writer` tells one that sleeps. A hint: the queue decides.
+    pub write_asked: AtomicBool,
     pub wake_writer: Condvar,
     pub wake_spares: Condvar,
     pub writer: Mutex<Writer>,

@@ -2,12 +2,14 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::WalError;
 use super::shared::Shared;
 use super::state::Closing;
+use super::vigil::Vigil;
 use super::writer::Turn;
 
 /// After so long without work the last frame is covered by a mark.
@@ -49,8 +51,15 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 /// While one sync runs, the next batch gathers in the queue: group commit needs no timer.
 fn write(shared: &Shared) -> Result<(), WalError> {
     let mut idle = false;
+    let mut vigil = Vigil::new(shared.options.poll);
     loop {
+        if shared.write_asked.swap(false, Ordering::Relaxed) {
+            vigil.end();
+        }
         let turn = shared.writer.lock().turn(shared, idle)?;
+        if turn == Turn::Idle {
+            vigil.keep(|| shared.write_asked.load(Ordering::Relaxed));
+        }
         let mut state = shared.state.lock();
         if state.failure.is_some() || state.closing == Some(Closing::Abandon) {
             return Ok(());

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::WalError;
 
@@ -28,6 +29,8 @@ pub struct WalOptions {
     pub threads: bool,
     /// Write past the page cache where the file system can. Saves 20 to 40 µs of a lone small write.
     pub direct_io: bool,
+    /// So long the writer looks for the next record before it sleeps, while records mostly come that soon.
+    pub poll: Duration,
     /// Random, and another one at each opening: bytes of earlier lives never validate under it.
     pub salt: u64,
     /// Not empty: a damaged log is opened with what stands before the damage, instead of being refused. The groups that it

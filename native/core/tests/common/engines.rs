@@ -34,6 +34,7 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
         tail_bytes: 64 * 1024,
         frame_bytes_max: 16 * 1024,
         direct_io: false,
+        poll_micros: 0,
         cache_bytes: MIB,
         memtable_bytes: 4 * MIB,
         compression: Compression::None,

@@ -22,6 +22,7 @@ pub fn options(salt: u64) -> WalOptions {
         frame_bytes_max: 1024,
         threads: false,
         direct_io: false,
+        poll: std::time::Duration::from_micros(500),
         salt,
         repair: Vec::new(),
         clock_micros: Arc::new(|| 0),

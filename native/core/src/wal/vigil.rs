@@ -1,0 +1,89 @@
+//! A thread that looks for work a little longer before it sleeps. `ts/host/vigil.ts` does the same for the event loop, and says why.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Waits that ended in time add one, others take `MISS` away: the thread polls while four in five do.
+const TRUST_MAX: u8 = 16;
+const MISS: u8 = 4;
+/// If giving way took this long, another thread has had the processor. After a few times it is wanted for other work.
+const DISPLACED: Duration = Duration::from_micros(50);
+const DISPLACEMENTS_MAX: u8 = 3;
+
+pub struct Vigil {
+    longest: Duration,
+    trust: u8,
+    /// Since when there is no work.
+    since: Option<Instant>,
+}
+
+impl Vigil {
+    /// Polls for `longest` at most; zero: never.
+    pub fn new(longest: Duration) -> Vigil {
+        Vigil {
+            longest,
+            trust: 0,
+            since: None,
+        }
+    }
+
+    /// There is no work. Returns when `has_come` says so, or when it is time to sleep: at once if work seldom comes in time.
+    pub fn keep(&mut self, has_come: impl Fn() -> bool) {
+        if self.longest.is_zero() || self.since.is_some() {
+            return;
+        }
+        let since = *self.since.insert(Instant::now());
+        if self.trust <= TRUST_MAX / 2 {
+            return;
+        }
+        let (mut waited, mut displacements) = (Duration::ZERO, 0);
+        while !has_come() && waited < self.longest && displacements < DISPLACEMENTS_MAX {
+            thread::yield_now();
+            let before = std::mem::replace(&mut waited, since.elapsed());
+            displacements += u8::from(waited - before > DISPLACED);
+        }
+    }
+
+    /// There is work.
+    pub fn end(&mut self) {
+        self.trust = match self.since.take() {
+            None => self.trust,
+            Some(since) if since.elapsed() < self.longest => TRUST_MAX.min(self.trust + 1),
+            Some(_) => self.trust.saturating_sub(MISS),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Whether it looks for work at all.
+    fn polls(vigil: &mut Vigil) -> bool {
+        let looked = Cell::new(false);
+        vigil.keep(|| {
+            looked.set(true);
+            true
+        });
+        vigil.end();
+        looked.get()
+    }
+
+    #[test]
+    fn it_polls_only_while_work_comes_in_time() {
+        let mut vigil = Vigil::new(Duration::from_secs(3_600));
+        assert!(!polls(&mut vigil));
+        for _ in 0..TRUST_MAX {
+            polls(&mut vigil);
+        }
+        assert!(polls(&mut vigil));
+        vigil.longest = Duration::from_secs(1);
+        for _ in 0..2 {
+            vigil.since = Instant::now().checked_sub(Duration::from_secs(2));
+            vigil.end();
+        }
+        assert!(!polls(&mut vigil));
+    }
+}

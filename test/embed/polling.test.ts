@@ -1,0 +1,26 @@
+// A store that polls (`pollMicros`), in a real event loop.
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { Store } from '../../ts/index.js';
+import { TEST_MS, withFolder } from './folder.js';
+
+describe('polling', { timeout: TEST_MS }, () => {
+  test('it is off unless asked for; when on, it is counted, and ends by itself', () =>
+    withFolder(async (dir) => {
+      {
+        await using store = await Store.open({ dir });
+        for (let i = 0; i < 100; i++) await store.put('a', 'b');
+        assert.equal((await store.metrics()).polledSeconds, 0);
+      }
+      await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
+      while ((await store.metrics()).polledSeconds === 0) await store.put('a', 'b');
+      const isAwake = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
+      while (isAwake()) await new Promise((resolve) => setTimeout(resolve, 1));
+    }));
+
+  test('a time that would keep a processor busy for nothing is refused', () =>
+    withFolder(async (dir) => {
+      for (const pollMicros of [10_001, -1, 0.5, Number.NaN])
+        await assert.rejects(Store.open({ dir, storage: { pollMicros } }), /pollMicros/);
+    }));
+});
