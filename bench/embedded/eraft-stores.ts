@@ -28,8 +28,8 @@ function measured(store: Store, pids: readonly number[], close: () => Promise<un
   };
 }
 
-export async function openEraft(dir: string): Promise<MeasuredStore> {
-  const store = await Store.open({ dir: join(dir, 'replica-1') });
+export async function openEraft(dir: string, storage: StoreOptions['storage'] = {}): Promise<MeasuredStore> {
+  const store = await Store.open({ dir: join(dir, 'replica-1'), storage });
   await store.ready({ timeoutMs: PATIENCE_MS });
   return measured(store, [], () => store.close());
 }

@@ -1,11 +1,12 @@
 // What a measurement asks of a store, and the stores there are.
 
-export const SYSTEMS = ['eraft', 'eraft-3', 'lmdb', 'classic-level', 'rocksdb'] as const;
+export const SYSTEMS = ['eraft', 'eraft-polling', 'eraft-3', 'lmdb', 'classic-level', 'rocksdb'] as const;
 export type SystemName = (typeof SYSTEMS)[number];
 
 /** How each store is used, for whoever reads the figures. Every put is on disk, synced, when its promise resolves. */
 export const SETTINGS: Readonly<Record<SystemName, string>> = {
   eraft: 'Store, one replica; gets are linearizable, from a promise',
+  'eraft-polling': 'the same with pollMicros 1000',
   'eraft-3': 'Store, three replicas as three processes, callers in the leader; synced by a majority',
   lmdb: 'lmdb-js, overlappingSync off: its own batch of a turn, synced before puts resolve; getBinary, synchronous',
   'classic-level': 'LevelDB, one batch of a turn, sync on, no compression, memtable 16 MiB, cache 128 MiB; getSync',

@@ -37,6 +37,8 @@ function open({ system, packages, dir }: Task): Promise<MeasuredStore> {
   switch (system) {
     case 'eraft':
       return openEraft(dir);
+    case 'eraft-polling':
+      return openEraft(dir, { pollMicros: 1_000 });
     case 'eraft-3':
       return openEraftOfThree(dir);
     case 'lmdb':

@@ -30,6 +30,8 @@ const MIB: usize = 1 << 20;
 const BARE_BYTES: u64 = 256 << 20;
 const SEGMENT_BYTES: u64 = 64 << 20;
 const QUEUED: u64 = 4;
+/// As in `eraft serve`, writer and submitter look for work this long before they sleep.
+const POLL: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(300);
 
 struct Plan {
@@ -202,7 +204,7 @@ impl Log {
             frame_bytes_max: 1,
             threads: true,
             direct_io: plan.direct,
-            poll: Duration::ZERO,
+            poll: POLL,
             salt: 1,
             repair: Vec::new(),
             clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
@@ -312,6 +314,10 @@ impl Log {
     }
 
     fn notification(&self) -> Outcome<()> {
+        let since = Instant::now();
+        while !self.pending.load(Ordering::Acquire) && since.elapsed() < POLL {
+            std::thread::yield_now();
+        }
         self.notified.recv()?;
         self.pending.store(false, Ordering::Release);
         Ok(())
