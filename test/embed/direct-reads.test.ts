@@ -49,12 +49,17 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       for (let reads = 0; (await store.get('flag'))?.length === 0; reads++) assert.ok(reads < 50_000_000);
     }));
 
-  test('no key is seen after its time, however long the process was busy', () =>
+  test('a key whose time has come while the process was busy is not taken from memory', () =>
     withStore(async (store) => {
-      await store.put('brief', 'x', { ttlMs: 30 });
-      await store.get('brief');
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 40);
-      assert.equal(await store.get('brief'), undefined);
+      // On a slow machine it may be gone before it is read.
+      let ttlMs = 15;
+      do {
+        ttlMs *= 2;
+        await store.put('brief', 'x', { ttlMs });
+        await store.get('brief');
+      } while (!(await isAtOnce(store.get('brief'))) || (await store.get('brief')) === undefined);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs + 10);
+      assert.equal(await isAtOnce(store.get('brief')), false);
     }));
 
   test('they see a transaction over several shards as soon as it is answered', () =>

@@ -13,14 +13,21 @@ describe('polling', { timeout: TEST_MS }, () => {
         assert.equal((await store.metrics()).polledSeconds, 0);
       }
       await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
-      while ((await store.metrics()).polledSeconds === 0) await store.put('a', 'b');
+      while ((await store.metrics()).polledSeconds === 0) {
+        await store.getEntry('a'); // needs a turn, and no disk
+        await new Promise((resolve) => setTimeout(resolve, 1));
+      }
       const isAwake = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
       while (isAwake()) await new Promise((resolve) => setTimeout(resolve, 1));
     }));
 
   test('a time that would keep a processor busy for nothing is refused', () =>
     withFolder(async (dir) => {
-      for (const pollMicros of [10_001, -1, 0.5, Number.NaN])
-        await assert.rejects(Store.open({ dir, storage: { pollMicros } }), /pollMicros/);
+      for (const pollMicros of [10_001, -1, 0.5, Number.NaN, '1000' as never]) {
+        const message = /^pollMicros is .*: it must be a whole number from 0 to 10000$/;
+        await assert.rejects(Store.open({ dir, storage: { pollMicros } }), { code: 'ERAFT_CONFIG', message });
+      }
+      await assert.rejects(Store.open({ dir, storage: { cacheBytes: '1' as never } }), { code: 'ERAFT_CONFIG' });
+      await assert.rejects(Store.open({ dir, storage: { directIo: 1 as never } }), { code: 'ERAFT_CONFIG' });
     }));
 });

@@ -71,3 +71,13 @@ test('it sleeps when others want the processor', () => {
   loop.awayMs = 0.1;
   assert.ok(loop.wait('request', 0.9) < 0.4);
 });
+
+test('beside a thread that computes it seldom loses a time slice, counts none as polled, and polls again when that has gone', () => {
+  const loop = new Loop();
+  loop.awayMs = 3;
+  const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('answer', 0.2));
+  assert.ok(waits().filter((ms) => ms > 1).length < 20);
+  assert.ok(loop.vigil.polledMs < 1);
+  loop.awayMs = 0;
+  assert.ok(Number(waits().at(-1)) >= 0.2);
+});

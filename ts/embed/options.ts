@@ -5,7 +5,7 @@ import { demandKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
 import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
-import { STORAGE_DEFAULTS } from '../storage/index.js';
+import { checkTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
 import type { Tls } from '../tls/tls.js';
 import { checkExposure } from '../transport/exposure.js';
@@ -94,6 +94,7 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
     throw new TypeError('dir must be the path of the data folder');
   demandKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
   demandKnownOptions(who, options.storage, 'storage', KNOWN);
+  checkTuning(options.storage ?? {});
   demandKnownOptions(who, options.limits, 'limits', KNOWN);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const why =

@@ -274,6 +274,7 @@ export class Host<W> {
     this.#stopped = true;
     this.#pulse.stop();
     this.#groups.stop();
+    for (const tide of [this.#shared.writeTide, this.#shared.newsTide, this.#shared.spareTide]) tide.stop();
   }
 
   /** Latches: from now on this replica answers nothing, says nothing and writes nothing. The process lives on. */

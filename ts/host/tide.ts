@@ -24,6 +24,11 @@ export class Tide {
     });
   }
 
+  /** Nobody is called any more, and no timer keeps the process running. */
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
   leave(run: () => void): void {
     this.#waiting.delete(run);
   }

@@ -7,6 +7,12 @@ const MISS = 4;
 const DISPLACED_MS = 0.05;
 /** Those to whom a turn has sent something may need this processor. If it is taken more often, it is wanted for other work. */
 const DISPLACEMENTS_MAX = 3;
+/** Who gives way to a thread that computes is away for a time slice, while who sleeps is woken at once. */
+const SLICE_MS = 1;
+/** Waits that are slept through after that: twice as many each time, and a little fewer with each wait that is polled for. */
+const PAUSE_MIN = 8;
+const PAUSE_MAX = 4_096;
+const PAUSE_DECAY = 0.98;
 
 export interface VigilOptions {
   readonly clock: Clock;
@@ -21,7 +27,7 @@ export interface VigilOptions {
  *
  * To wake a thread whose processor has gone to sleep takes longer than a turn, above all in a virtual machine, and a lone request waits
  * for several of these in a row. So the loop goes round, with timers and sockets served as ever, and gives way to any thread that wants
- * the processor. Where requests are rare, or disks and peers are slow, it learns that waiting is in vain, and sleeps at once.
+ * the processor. Where requests are rare, disks and peers are slow, or the processors are busy, it learns that polling does not pay, and sleeps at once.
  *
  * Source: the adaptive halt polling of Linux (KVM, cpuidle-haltpoll).
  */
@@ -36,6 +42,8 @@ export class Vigil {
   #lookedAt = 0;
   #displacementsLeft = 0;
   #isPolling = false;
+  #pause = PAUSE_MIN;
+  #pauseLeft = 0;
 
   constructor(options: VigilOptions) {
     this.#options = options;
@@ -46,8 +54,11 @@ export class Vigil {
     this.#awaited = awaited;
     this.#since = this.#options.clock.now();
     this.#lookedAt = this.#since;
-    this.#displacementsLeft = this.#trust[awaited] > TRUST_MAX / 2 ? DISPLACEMENTS_MAX : 0;
-    if (this.#displacementsLeft === 0 || this.#isPolling) return;
+    this.#pauseLeft = Math.max(0, this.#pauseLeft - 1);
+    if (this.#pauseLeft > 0 || this.#trust[awaited] <= TRUST_MAX / 2) return;
+    this.#pause = Math.max(PAUSE_MIN, this.#pause * PAUSE_DECAY);
+    this.#displacementsLeft = DISPLACEMENTS_MAX;
+    if (this.#isPolling) return;
     this.#isPolling = true;
     this.#options.clock.endOfTurn(this.#poll);
   }
@@ -70,10 +81,16 @@ export class Vigil {
     if (!this.#isPolling) return;
     giveWay();
     const after = clock.now();
-    if (after - before > DISPLACED_MS) this.#displacementsLeft--;
-    // A longer round of the event loop has done other work.
-    this.polledMs += after - (before - this.#lookedAt < DISPLACED_MS ? this.#lookedAt : before);
+    this.polledMs += Math.min(after - this.#lookedAt, DISPLACED_MS); // in the rest of a longer round, somebody has worked
     this.#lookedAt = after;
+    if (after - before > SLICE_MS) this.#beginPause();
+    else if (after - before > DISPLACED_MS) this.#displacementsLeft--;
     clock.endOfTurn(this.#poll);
   };
+
+  #beginPause(): void {
+    this.#displacementsLeft = 0;
+    this.#pause = Math.min(PAUSE_MAX, 2 * this.#pause);
+    this.#pauseLeft = this.#pause;
+  }
 }

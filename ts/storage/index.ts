@@ -35,7 +35,7 @@ export {
 } from './memory-disks.js';
 export { loadScheduler } from './native.js';
 export type { OpeningStore } from './opening-store.js';
-export { STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
+export { checkTuning, STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
 export type { AnnouncedSnapshot, Snapshot, SnapshotStore } from './snapshot-store.js';
 export {
   ANSWER_HEADER_BYTES,

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { resolve } from 'node:path';
+import { inspect } from 'node:util';
+import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import type { EngineOptions } from './native.js';
 
@@ -56,6 +58,24 @@ export const STORAGE_DEFAULTS: StorageTuning = {
   viewsMax: 64,
   viewIdleMs: 600_000, // a view ends with its client; this is for those that forget a scan and live on
 };
+
+/** To sleep and to wake up again is much cheaper than to poll for longer. */
+const POLL_MICROS_MAX = 10_000;
+
+/** What a user has given. Whether sizes fit each other is the addon's to say. @throws EraftError ERAFT_CONFIG */
+export function checkTuning(given: Optional<StorageTuning>): void {
+  for (const [name, byDefault] of Object.entries(STORAGE_DEFAULTS)) {
+    const value: unknown = Reflect.get(given, name) ?? byDefault;
+    const refuse = (wanted: string): never => {
+      throw new EraftError('ERAFT_CONFIG', `${name} is ${inspect(value)}: it must be ${wanted}`);
+    };
+    const isWhole = (most: number): boolean =>
+      Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= most;
+    if (name === 'pollMicros' && !isWhole(POLL_MICROS_MAX)) refuse(`a whole number from 0 to ${POLL_MICROS_MAX}`);
+    if (typeof byDefault === 'number' && !isWhole(Number.MAX_SAFE_INTEGER)) refuse('a whole number of at least 0');
+    if (typeof value !== typeof byDefault) refuse(`a ${typeof byDefault}`);
+  }
+}
 
 type Optional<T> = { readonly [K in keyof T]?: T[K] | undefined };
 

@@ -20,15 +20,12 @@ pub fn has_processors_to_spare() -> bool {
 /// Those that it may run on.
 #[cfg(target_os = "linux")]
 fn allowed() -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Cpus_allowed:"));
-    let digits = mask
-        .unwrap_or_default()
-        .chars()
-        .filter_map(|digit| digit.to_digit(16));
-    digits.map(|digit| digit.count_ones() as usize).sum()
+    // SAFETY: a `cpu_set_t` is an array of integers, for which zeros are valid; the kernel writes no more than the size it is told.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&set), &raw mut set);
+        libc::CPU_COUNT(&set) as usize
+    }
 }
 
 #[cfg(not(target_os = "linux"))]

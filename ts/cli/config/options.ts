@@ -199,7 +199,11 @@ export const OPTIONS: readonly Option[] = [
   ),
 
   storage('cacheBytes', size, 'Memory for data that is read often.'),
-  storage('memtableBytes', size, 'Memory for new writes before they go to a file of the store.'),
+  storage(
+    'memtableBytes',
+    size,
+    'Memory for new writes. They go to a file of the store when between half of it and all is used.',
+  ),
   storage('compression', choice('lz4', 'zstd', 'none'), "Compression of the store's files."),
   storage('segmentBytes', size, 'Largest size of one log file, at least 8.125 MiB. The first ones are smaller.'),
   storage('tailBytes', size, 'How much of the newest log to keep in memory for slower replicas.'),
@@ -210,7 +214,7 @@ export const OPTIONS: readonly Option[] = [
     'pollMicros',
     integer(0, '<µs>'),
     undefined,
-    `Threads look for work this long before they sleep, while it mostly comes that soon: idle processor time buys lower latency. 0: never. Default: ${SERVE_POLL_MICROS}; 0 with one processor, or under a CPU quota.`,
+    `Threads look for work this long before they sleep, while it mostly comes that soon: idle processor time buys lower latency. From 0, never, to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
   ),
   storage('frameBytesMax', size, 'Log records are written together up to this size.'),
   storage(
@@ -224,7 +228,7 @@ export const OPTIONS: readonly Option[] = [
   storage(
     'flushLogBytes',
     size,
-    'After this much log, the store saves its memory to disk, so that old log can be deleted.',
+    'After this much log at the latest, the store saves its memory to disk, so that old log can be deleted.',
   ),
   storage(
     'viewsMax',
@@ -281,7 +285,7 @@ export const OPTIONS: readonly Option[] = [
   replica(
     'spareMs',
     integer(0, '<ms>'),
-    'Followers that a majority does not need get writes this much later, many at once. 0: no delay.',
+    'Followers that a majority does not need get writes this much later, many at once; with the next heartbeat at the latest. 0: no delay.',
   ),
   replica(
     'replaceAfterMs',

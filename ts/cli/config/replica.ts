@@ -5,7 +5,7 @@ import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type Repli
 import type { FrontChoice } from '../../server/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
-import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
+import { checkTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { checkTls, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { checkExposure } from '../../transport/exposure.js';
@@ -81,6 +81,7 @@ export function serveConfig(settings: Settings): ServeConfig {
     serverLimits: chosen(settings, SERVER_LIMITS),
   };
   checkHostOptions(config.limits, config);
+  checkTuning(config.storage);
   checkLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
   checkServerLimits(config.serverLimits);
   checkMembership(config);

@@ -42,7 +42,8 @@ export async function runReplica(
   // An empty folder is worth a word: it may be the wrong one, or one whose disk is not mounted.
   const isNew = !existsSync(join(dataDir, 'identity'));
   if (!(await waitForName(config.listen.host, logger, stop))) return EXIT.ok;
-  const { server, replica } = await open(config, logger);
+  const pollMicros = pollMicrosOf(config);
+  const { server, replica } = await open({ ...config, storage: { ...config.storage, pollMicros } }, logger);
   context.replica = replica.id;
   const failed = new Promise<EraftError>((done) => replica.events.once('failed', done));
   const found = isNew ? `new data folder ${dataDir}, without any data` : 'data recovered';
@@ -51,6 +52,7 @@ export async function runReplica(
     ...(config.redis && { redis: server.redisAddress }),
     ...(config.tls && { tls: config.tls.optional ? 'optional' : 'required' }),
     dataDir,
+    pollMicros,
     cluster: replica.clusterId || 'new',
     version: VERSION,
     pid: process.pid,
@@ -119,7 +121,7 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
       auth: config.auth,
       rootToken: config.rootToken,
       logger,
-      storage: { ...config.storage, pollMicros: pollMicrosOf(config) },
+      storage: config.storage,
       limits: config.limits,
       electionTimeoutMs: config.electionTimeoutMs,
       heartbeatIntervalMs: config.heartbeatIntervalMs,

@@ -234,10 +234,6 @@ fn check(options: &Options) -> Result<(), EngineError> {
         "answersBytesMax must be positive",
     )?;
     demand(
-        options.poll_micros <= 10_000,
-        "pollMicros must be 10000 at most: to sleep and to wake up takes less",
-    )?;
-    demand(
         options.flush_log_bytes > 0,
         "flushLogBytes must be positive",
     )

@@ -9,10 +9,18 @@ const MISS: u8 = 4;
 /// If giving way took this long, another thread has had the processor. After a few times it is wanted for other work.
 const DISPLACED: Duration = Duration::from_micros(50);
 const DISPLACEMENTS_MAX: u8 = 3;
+/// Who gives way to a thread that computes is away for a time slice, while who sleeps is woken at once.
+const SLICE: Duration = Duration::from_millis(1);
+/// Waits that are slept through after that: twice as many each time, and a little fewer with each wait that is polled for.
+const PAUSE_MIN: f32 = 8.0;
+const PAUSE_MAX: f32 = 4_096.0;
+const PAUSE_DECAY: f32 = 0.98;
 
 pub struct Vigil {
     longest: Duration,
     trust: u8,
+    pause: f32,
+    pause_left: u32,
     /// Since when there is no work.
     since: Option<Instant>,
 }
@@ -23,6 +31,8 @@ impl Vigil {
         Vigil {
             longest,
             trust: 0,
+            pause: PAUSE_MIN,
+            pause_left: 0,
             since: None,
         }
     }
@@ -33,13 +43,20 @@ impl Vigil {
             return;
         }
         let since = *self.since.insert(Instant::now());
-        if self.trust <= TRUST_MAX / 2 {
+        self.pause_left = self.pause_left.saturating_sub(1);
+        if self.pause_left > 0 || self.trust <= TRUST_MAX / 2 {
             return;
         }
+        self.pause = PAUSE_MIN.max(self.pause * PAUSE_DECAY);
         let (mut waited, mut displacements) = (Duration::ZERO, 0);
         while !has_come() && waited < self.longest && displacements < DISPLACEMENTS_MAX {
             thread::yield_now();
             let before = std::mem::replace(&mut waited, since.elapsed());
+            if waited - before > SLICE {
+                self.pause = PAUSE_MAX.min(2.0 * self.pause);
+                self.pause_left = self.pause as u32;
+                return;
+            }
             displacements += u8::from(waited - before > DISPLACED);
         }
     }
@@ -85,5 +102,20 @@ mod tests {
             vigil.end();
         }
         assert!(!polls(&mut vigil));
+    }
+
+    #[test]
+    fn it_seldom_loses_a_time_slice_to_a_thread_that_computes() {
+        let mut vigil = Vigil::new(Duration::from_secs(3_600));
+        let slices = Cell::new(0);
+        for _ in 0..10_000 {
+            vigil.keep(|| {
+                thread::sleep(2 * SLICE);
+                slices.set(slices.get() + 1);
+                false
+            });
+            vigil.end();
+        }
+        assert!((1..20).contains(&slices.get()), "{slices:?}");
     }
 }
