@@ -14,7 +14,7 @@ mod groups;
 mod log;
 mod machine;
 mod options;
-mod processors;
+pub mod processors; // nothing in Rust calls its functions
 mod recovery;
 #[cfg(target_os = "linux")]
 mod shortages;

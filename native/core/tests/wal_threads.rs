@@ -31,6 +31,7 @@ fn start(
         frame_bytes_max: 1 << 14,
         threads: true,
         direct_io,
+        poll: std::time::Duration::from_micros(500),
         salt,
         repair: Vec::new(),
         clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
