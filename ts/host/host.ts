@@ -15,7 +15,7 @@
 //   pulse.ts      ticks, and what a pause means                             log-cutter.ts  a long log
 //   peer-events.ts  what the network tells (peer-messages.ts: Raft's part)  snapshots.ts   made, sent, received, installed
 //   peer-book.ts  what is known of the nodes                                commit-news.ts  when followers hear the commit index
-//   repair.ts     a log that has forgotten something; witnesses.ts: who is asked
+//   repair.ts     a log that has forgotten something; witnesses.ts: who is asked           vigil.ts       polling between turns
 // Start at Host.#turn: that is the order in which everything happens.
 import { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';

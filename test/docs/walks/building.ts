@@ -65,6 +65,7 @@ export const BUILDING: Walks = {
     await serving.stop();
     await one.run(lab.program(OPENED, take('store.metrics')));
     await one.run('eraft inspect eraft.backup');
+    await one.run(lab.program(take('pollMicros'), `await store.put('a', '1')`));
     await one.start(lab.program(take('node:cluster')), /value: 4/);
   },
 
