@@ -1,5 +1,6 @@
 // Requests and their answers over a link.
 import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbour, writeFrameHeader } from '../proto/frame.js';
 import type { Link, LinkEvents, LinkLimits } from './link.js';
@@ -30,7 +31,7 @@ const REASON_MS = 250;
 
 export class Channel implements LinkEvents {
   readonly #link: Link;
-  readonly #awaiting = new Map<number, Awaiting>();
+  readonly #awaiting = new NumberMap<Awaiting>();
   #users: readonly ChannelUser[] = [];
   #request = 0;
   #up = false;
@@ -81,7 +82,7 @@ export class Channel implements LinkEvents {
     const stamped = Math.max(1, Math.min(Math.ceil(patienceMs), REQUEST_MAX));
     writeFrameHeader(frame, 0, kind, group, this.#request, stamped);
     stampNeighbour(frame, neighbour);
-    this.#awaiting.set(this.#request, awaiting);
+    this.#awaiting.add(this.#request, awaiting);
     this.#link.send(frame);
   }
 
@@ -111,18 +112,14 @@ export class Channel implements LinkEvents {
   down(reason: EraftError): void {
     this.#up = false;
     this.#lastReason = reason;
-    const lost = [...this.#awaiting.values()];
+    const lost = this.#awaiting.entries();
     this.#awaiting.clear();
-    for (const awaiting of lost) awaiting.onLost(reason);
+    for (const [, awaiting] of lost) awaiting.onLost(reason);
   }
 
   lost(requests: readonly number[], reason: EraftError): void {
     if (requests.length === 0) return;
-    for (const request of requests) {
-      const awaiting = this.#awaiting.get(request);
-      this.#awaiting.delete(request);
-      awaiting?.onLost(reason);
-    }
+    for (const request of requests) this.#awaiting.take(request)?.onLost(reason);
     if (this.#up) for (const user of this.#users) user.onUp();
   }
 
@@ -161,7 +158,7 @@ export class Channel implements LinkEvents {
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
       if (request === 0) throw error;
-      this.#awaiting.delete(request);
+      this.#awaiting.take(request);
       awaiting?.onRefused(error);
       if (error.leader === undefined) return;
       if (group === DEFAULT_GROUP) this.#link.follow(error.leader);
@@ -174,7 +171,7 @@ export class Channel implements LinkEvents {
         );
       }
       awaiting.onAnswer(frameBody(frame)); // throws before it is forgotten: then `down` tells it that its answer is lost
-      this.#awaiting.delete(request);
+      this.#awaiting.take(request);
     }
   }
 }

@@ -108,8 +108,8 @@ export class ReadPipeline implements ReadPlace {
   readonly #lane: Lane;
   /** Waiting to be sent; the last one of each kind is still filled. */
   #gathering: Gathering[] = [];
-  /** Sent, and not answered. */
-  readonly #batches = new Set<ReadBatch>();
+  /** Sent, and not answered. Few; and a Set would keep them alive (base/number-map.ts). */
+  readonly #batches: ReadBatch[] = [];
   #lastRefusal: EraftError | undefined;
 
   constructor(parts: PipelineParts, owner: ReadOwner, group: number) {
@@ -125,7 +125,7 @@ export class ReadPipeline implements ReadPlace {
   }
 
   get isQuiet(): boolean {
-    return this.#gathering.length === 0 && this.#batches.size === 0;
+    return this.#gathering.length === 0 && this.#batches.length === 0;
   }
 
   /** Takes a read. @throws EraftError: nothing was kept of it then */
@@ -202,7 +202,10 @@ export class ReadPipeline implements ReadPlace {
   }
 
   #forget(batch: ReadBatch): void {
-    if (this.#batches.delete(batch)) this.#lane.leave(batch.frame.length);
+    const at = this.#batches.indexOf(batch);
+    if (at < 0) return;
+    this.#batches.splice(at, 1);
+    this.#lane.leave(batch.frame.length);
   }
 
   #seal(gathering: Gathering): ReadBatch | undefined {
@@ -214,7 +217,7 @@ export class ReadPipeline implements ReadPlace {
     if (calls.some((call) => !call.done)) {
       batch = new ReadBatch(this, gathering, scratch.frame(kind.consistency, kind.flags, kind.minRevision));
       for (const call of calls) call.place = batch;
-      this.#batches.add(batch);
+      this.#batches.push(batch);
       this.#lane.enter(batch.frame.length);
     }
     backlog.spares.giveBack(scratch);

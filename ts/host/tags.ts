@@ -1,9 +1,11 @@
+import { NumberMap } from '../base/number-map.js';
+
 /** Takes an answer of the storage: `status` 0 or the wire number of an error, then bytes [start, end), valid during the call. */
 export type AnswerHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
 
 /** Names of questions under way: what the storage repeats in its answers. */
 export class Tags {
-  readonly #handlers = new Map<number, AnswerHandler>();
+  readonly #handlers = new NumberMap<AnswerHandler>();
   #next = 1;
 
   get count(): number {
@@ -14,21 +16,19 @@ export class Tags {
     while (this.#handlers.has(this.#next)) this.#advance();
     const tag = this.#next;
     this.#advance();
-    this.#handlers.set(tag, handler);
+    this.#handlers.add(tag, handler);
     return tag;
   }
 
   /** The handler of `tag`, which is free again. */
   release(tag: number): AnswerHandler | undefined {
-    const handler = this.#handlers.get(tag);
-    this.#handlers.delete(tag);
-    return handler;
+    return this.#handlers.take(tag);
   }
 
   /** Nothing more will be answered: tells everybody who asked, with the wire number of an error and what it says. */
   abandon(status: number, message: string): void {
     const text = new TextEncoder().encode(message);
-    for (const tag of [...this.#handlers.keys()]) this.release(tag)?.(status, text, 0, text.length);
+    for (const [tag] of this.#handlers.entries()) this.release(tag)?.(status, text, 0, text.length);
   }
 
   #advance(): void {

@@ -1,4 +1,5 @@
 import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import type { Group } from '../host/group.js';
 import type { ReadHead } from '../proto/read-batch.js';
 import { copyOf } from '../proto/table.js';
@@ -37,7 +38,7 @@ export class Reads {
   readonly #shared: ReadsShared;
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
-  readonly #asked = new Map<number, Round>(); // by context: wait for their index
+  readonly #asked = new NumberMap<Round>(); // by context: wait for their index
   #gathering: Round | null = null; // linearizable, of this turn
   #stale: Round | null = null; // of this turn
   #confirmed: Round[] = []; // wait for apply, in the order of their index
@@ -111,21 +112,19 @@ export class Reads {
       return;
     }
     this.#context.counters.readRounds++;
-    this.#asked.set(context, round);
+    this.#asked.add(context, round);
   }
 
   onRead(context: number, index: number): void {
-    const round = this.#asked.get(context);
+    const round = this.#asked.take(context);
     if (round === undefined) return;
-    this.#asked.delete(context);
     if (this.#gathering !== null) this.#group.wake(); // there is room for their question
     round.index = index;
     this.#confirmed.push(round);
   }
 
   onReadLost(context: number): void {
-    const round = this.#asked.get(context);
-    this.#asked.delete(context);
+    const round = this.#asked.take(context);
     if (round !== undefined) this.#shared.serving.lose(round);
     if (this.#gathering !== null) this.#group.wake();
   }
@@ -152,7 +151,8 @@ export class Reads {
   }
 
   failAll(error: (inDoubt: boolean) => EraftError): void {
-    const rounds = [...this.#asked.values(), ...this.#confirmed, this.#gathering, this.#stale];
+    const asked = this.#asked.entries().map(([, round]) => round);
+    const rounds = [...asked, ...this.#confirmed, this.#gathering, this.#stale];
     const fail = (pending: Pending): void => pending.fail(error(false));
     for (const round of rounds) if (round !== null) this.#shared.serving.fail(round, fail);
     this.#waits.failAll(() => error(false));

@@ -5,6 +5,7 @@
 // Every frame that is taken is answered exactly once, or the connection ends: nothing is dropped in between.
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
 import type { Caller } from '../kv/access.js';
 import { FrameActs } from '../kv/frame-acts.js';
@@ -60,7 +61,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #denial: EraftError | undefined;
   readonly #acts = new FrameActs();
   /** Request number to bytes of its frame. */
-  readonly #inFlight = new Map<number, number>();
+  readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
   /** Those of them that wait for a change. */
   readonly #watches = new Set<number>();
@@ -315,7 +316,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     }
     this.#acts.begin(caller, bytes);
     if (isWatch) caller.countWatches(this.#watches.add(header.request).size);
-    this.#inFlight.set(header.request, bytes.length);
+    this.#inFlight.add(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
     caller.share?.take(this.#hub, bytes.length);
     this.#hub.handle(bytes, this);
@@ -331,9 +332,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   #release(request: number): void {
-    const bytes = this.#inFlight.get(request);
+    const bytes = this.#inFlight.take(request);
     if (bytes === undefined) return;
-    this.#inFlight.delete(request);
     if (this.#watches.delete(request)) this.caller?.countWatches(this.#watches.size);
     this.#inFlightBytes -= bytes;
     this.caller?.share?.take(this.#hub, -bytes);
