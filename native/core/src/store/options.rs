@@ -21,6 +21,9 @@ const MIB: u64 = 1024 * 1024;
 pub(super) const DELETIONS_WINDOW: usize = 8 * 1024;
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
+/// Of the index and the filter of a table.
+const PIECE_BYTES: usize = 16 * 1024;
+
 /// Of table blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -274,9 +277,9 @@ impl StoreOptions {
 
     fn tables(&self) -> BlockBasedOptions {
         let mut tables = BlockBasedOptions::default();
-        tables.set_block_cache(&Cache::new_lru_cache(
-            self.cache_bytes - self.recent_bytes(),
-        ));
+        // Finding a block takes no lock, and moves nothing in a list. 0: its table grows with what it holds.
+        let bytes = self.cache_bytes - self.recent_bytes();
+        tables.set_block_cache(&Cache::new_hyper_clock_cache(bytes, 0));
         tables.set_format_version(5);
         tables.set_bloom_filter(10.0, false);
         tables.set_whole_key_filtering(true);
@@ -284,6 +287,7 @@ impl StoreOptions {
         // anew for each key.
         tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         tables.set_partition_filters(true);
+        tables.set_metadata_block_size(PIECE_BYTES);
         tables.set_pin_top_level_index_and_filter(true);
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_cache_index_and_filter_blocks_with_high_priority(true);
