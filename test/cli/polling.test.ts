@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { loadScheduler } from '../../ts/storage/index.js';
+import { withFolder } from '../embed/folder.js';
 import { eraft } from './run.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
@@ -13,6 +15,15 @@ test('a process that has one processor has none to spare', { skip: process.platf
   const said = execFileSync('taskset', ['-c', first, process.execPath, '--input-type=module', '-e', script]);
   assert.equal(said.toString(), 'false\n');
 });
+
+test('serve polls where processors are to spare, unless it is told otherwise', () =>
+  withFolder(async (dir) => {
+    const serve = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json', '--until-input-ends'];
+    const pollMicrosOf = async (...flags: string[]): Promise<number> =>
+      Number(/"pollMicros":(\d+)/.exec((await eraft([...serve, ...flags])).stderr)?.[1]);
+    assert.equal(await pollMicrosOf(), loadScheduler().hasProcessorsToSpare() ? 1_000 : 0);
+    assert.equal(await pollMicrosOf('--poll-micros', '0'), 0);
+  }));
 
 test('--print-config refuses a time that serve would refuse', async () => {
   const { code, stderr } = await eraft(['serve', '--poll-micros', '10001', '--print-config']);

@@ -7,9 +7,9 @@ const MISS = 4;
 const DISPLACED_MS = 0.05;
 /** Those to whom a turn has sent something may need this processor. If it is taken more often, it is wanted for other work. */
 const DISPLACEMENTS_MAX = 3;
-/** Who gives way to a thread that computes is away for a time slice, while who sleeps is woken at once. */
+/** If giving way took this long, another thread computes without a pause. Then sleeping is quicker: the system prefers a thread that wakes up. */
 const SLICE_MS = 1;
-/** Waits that are slept through after that: twice as many each time, and a little fewer with each wait that is polled for. */
+/** After that, so many waits are not polled for. The number doubles each time it happens, and decays while polling goes well. */
 const PAUSE_MIN = 8;
 const PAUSE_MAX = 4_096;
 const PAUSE_DECAY = 0.98;

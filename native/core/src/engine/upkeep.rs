@@ -101,7 +101,8 @@ impl Upkeep {
     }
 
     /// Between half of `most` and all of it, drawn for each flush. Replicas get the same writes: with one size they would all flush
-    /// in the same moment, and no majority would be left that has time. In a simulation a flush takes none.
+    /// in the same moment, and no majority would be left that has time.
+    /// A simulation has no use for that: its flushes take no time.
     fn drawn(&self, core: &Core, most: u64) -> u64 {
         if core.options.memory.is_some() {
             return most;
