@@ -34,10 +34,12 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return this.get(key) !== undefined;
   }
 
-  /** Only for a key that is not here. */
+  /** Takes the place of what the key has had. */
   add(key: number, value: V): void {
-    if (2 * ++this.#size > this.#values.length) this.#resize(2 * this.#values.length);
-    this.#fill(this.#slotOf(key), key, this.#arrivals++, value);
+    if (2 * this.#size >= this.#values.length) this.#resize(2 * this.#values.length);
+    const slot = this.#slotOf(key);
+    if (this.#values[slot] === undefined) this.#size++;
+    this.#fill(slot, key, this.#arrivals++, value);
   }
 
   /** Removes a key. @returns its value, if it was here */

@@ -1,8 +1,10 @@
 // Connections beside the one to the cluster: straight to the nodes that lead the shards in use.
 //
 // Any node passes on what another one has to answer, so nothing depends on them: what finds no shortcut goes the usual way.
+
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader, type Leader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader } from '../proto/frame.js';
 import { decodeReadHead } from '../proto/read-batch.js';
@@ -106,7 +108,7 @@ class Shortcut {
   readonly #take: Take;
   readonly #onIdle: () => void;
   readonly #backoff: Backoff;
-  readonly #unanswered = new Set<number>();
+  readonly #unanswered = new NumberMap<true>();
   #socket: ReplicaSocket | undefined;
   #isUsed = true;
   #timer: Timer | undefined;
@@ -126,7 +128,7 @@ class Shortcut {
     if (this.#backoff.waiting) return false;
     if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
     if (this.#socket?.welcome === undefined) return false;
-    this.#unanswered.add(request);
+    this.#unanswered.add(request, true);
     this.#socket.send(frame);
     return true;
   }
@@ -154,7 +156,7 @@ class Shortcut {
       },
       gone: (_, reason) => {
         this.#socket = undefined;
-        const lost = [...this.#unanswered];
+        const lost = this.#unanswered.entries().map(([request]) => request);
         this.#unanswered.clear();
         this.#options.onLost(lost, reason);
       },
@@ -172,7 +174,7 @@ class Shortcut {
     const isLed = code !== 'ERAFT_NOT_LEADER';
     this.#take(frame, isLed);
     if (socket !== this.#socket) return; // it has failed
-    this.#unanswered.delete(readFrameHeader(frame).request);
+    this.#unanswered.take(readFrameHeader(frame).request);
     if (code !== undefined && isLed) this.#backoff.wait(() => undefined); // others may know better where to go
   }
 

@@ -5,9 +5,11 @@
 //       runner.ts applies them on every replica, snapshots.ts keeps the journal short.
 // Not:  consensus, sessions, members, disks, or how a replica catches up: all that is the store's.
 // May import: ts/embed, ts/kv, ts/client and below. Start here; replica.ts is what users see.
+
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import type { CallOptions } from '../client/key-value.js';
 import { LocalLink } from '../client/local-link.js';
 import { demandOptions, readModeOf, signalOf, timeoutOf } from '../client/options.js';
@@ -45,7 +47,8 @@ export class Engine {
   readonly #proposer: Proposer;
   readonly #snapshots: Snapshots;
   /** Batches and questions that are not settled. */
-  readonly #calls = new Set<Promise<unknown>>();
+  readonly #calls = new NumberMap<Promise<unknown>>();
+  #callsMade = 0;
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
   /** Why no call is taken any more. */
   #refusal: ((outcome: Outcome | undefined) => EraftError) | null = null;
@@ -105,7 +108,8 @@ export class Engine {
     this.#proposer.flush();
     await new Promise<void>((resolve) => {
       const timer = this.#o.deadlines.after(timeoutMs, resolve);
-      void Promise.allSettled(this.#calls).then(() => resolve(timer.cancel()));
+      const calls = this.#calls.entries().map(([, call]) => call);
+      void Promise.allSettled(calls).then(() => resolve(timer.cancel()));
     });
     this.#runner.stop();
     this.#waits.end(this.#refusal);
@@ -130,8 +134,9 @@ export class Engine {
   }
 
   #track<T>(call: Promise<T>): Promise<T> {
-    this.#calls.add(call);
-    return call.finally(() => this.#calls.delete(call));
+    const number = this.#callsMade++;
+    this.#calls.add(number, call);
+    return call.finally(() => this.#calls.take(number));
   }
 
   readonly #onSnapshotFailed = (error: unknown): void => {

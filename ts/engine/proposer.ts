@@ -1,6 +1,7 @@
 import { type Bytes, byteLength } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { Turn } from '../client/turn.js';
 import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
 import type { Rows } from './rows.js';
@@ -29,7 +30,7 @@ export class Proposer {
   readonly #turn: Turn;
   readonly #writer = new BatchWriter();
   /** By sequence. */
-  readonly #sent = new Map<number, Callers>();
+  readonly #sent = new NumberMap<Callers>();
   readonly #onSent: (settled: Promise<void>) => void;
   #open: Callers | null = null;
   #sequence = 0;
@@ -78,7 +79,7 @@ export class Proposer {
   async #send(sequence: number, callers: Callers): Promise<void> {
     const { timeoutMs, signal } = callers;
     const deadline = this.#turn.now() + timeoutMs;
-    this.#sent.set(sequence, callers);
+    this.#sent.add(sequence, callers);
     try {
       const position = await this.#rows.add(this.#writer.finish(this.#origin, sequence), { timeoutMs, signal });
       await this.#waits.at(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
@@ -91,8 +92,7 @@ export class Proposer {
   }
 
   #take(sequence: number): Callers['resolves'] {
-    const resolves = this.#sent.get(sequence)?.resolves ?? [];
-    this.#sent.delete(sequence);
+    const resolves = this.#sent.take(sequence)?.resolves ?? [];
     this.#count -= resolves.length;
     return resolves;
   }

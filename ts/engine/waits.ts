@@ -33,7 +33,7 @@ class Wait extends Call {
 export class Waits {
   readonly #has: (position: number) => boolean;
   readonly #pending: PendingCalls;
-  readonly #waits = new Map<Wait, { readonly position: number; readonly go: () => void }>();
+  #waits = new Map<Wait, { readonly position: number; readonly go: () => void }>();
   #ended: ((outcome: Outcome | undefined) => EraftError) | null = null;
 
   /** @param clock - its timers keep the process alive */
@@ -69,6 +69,7 @@ export class Waits {
         wait.rejectNow(error);
       }
     }
+    if (this.#waits.size === 0) this.#waits = new Map(); // an old one would keep them alive (base/number-map.ts)
   }
 
   /** Rejects those that wait, and all that come. */

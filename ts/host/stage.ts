@@ -99,7 +99,7 @@ export class Stage {
   }
 
   clear(): void {
-    // Not Map.clear: the table it leaves points to the next one, and once one is old, none of them is young garbage any more.
+    // A Map that has grown old would keep the records alive (base/number-map.ts).
     if (this.#byIndex.size > 0) this.#byIndex = new Map();
   }
 }

@@ -1,4 +1,5 @@
 import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { FRAME } from '../proto/frame.js';
 import { decodeForward, encodeForward, firstNumber, PEER_FRAME } from '../proto/peer-frames.js';
 import { copyOf } from '../proto/table.js';
@@ -25,7 +26,7 @@ interface Forwarded {
  */
 export class Forwards {
   readonly #context: KvContext;
-  readonly #pending = new Map<number, Forwarded>();
+  readonly #pending = new NumberMap<Forwarded>();
   readonly #watches = new Set<number>();
   #next: number;
   #sweepAt = 1024;
@@ -55,7 +56,7 @@ export class Forwards {
     const copy = copyOf(frame, 0, frame.length);
     if (!network.send(to, encodeForward(PEER_FRAME.forward, { request, deadlineMs }, copy), [copy])) return false;
     this.#next += 1;
-    this.#pending.set(request, { pending, to });
+    this.#pending.add(request, { pending, to });
     if (pending.isWatch) this.#watches.add(request);
     pending.fate = 'in-doubt';
     pending.discharge();
@@ -75,8 +76,8 @@ export class Forwards {
 
   /** What was on its way to or from `id` may be lost. */
   onDisconnected(id: ReplicaId): void {
-    for (const [request, { pending, to }] of this.#pending) {
-      if (to !== id) continue;
+    for (const [request, { pending, to }] of this.#pending.entries()) {
+      if (to !== id || !this.#pending.has(request)) continue;
       this.#forget(request);
       const lost = `the connection to replica ${id} was lost with the request on its way`;
       this.#context.reject(
@@ -92,13 +93,13 @@ export class Forwards {
   }
 
   #forget(request: number): void {
-    this.#pending.delete(request);
+    this.#pending.take(request);
     this.#watches.delete(request);
   }
 
   /** Forgets those whose deadline has passed: their answers may have been lost. */
   #sweep(): void {
-    for (const [request, { pending }] of this.#pending) if (pending.abandoned()) this.#forget(request);
+    for (const [request, { pending }] of this.#pending.entries()) if (pending.abandoned()) this.#forget(request);
     this.#sweepAt = Math.max(1024, 2 * this.#pending.size);
   }
 }

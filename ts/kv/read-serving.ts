@@ -46,7 +46,8 @@ export class ReadServing {
   /** In turn, one of each requester: nobody waits behind all those of another. */
   readonly #scans = new Map<Reader, Allowed[]>();
   #scanning = 0; // with the read threads
-  readonly #later = new Set<Pending>(); // with the read threads, scans included
+  /** With the read threads, scans included. Few; and a Set would keep them alive (base/number-map.ts). */
+  readonly #later: Pending[] = [];
   /** Of these, reads for whose answers there is room only if they are small. What was asked is kept, for the other case. */
   readonly #doubtful = new Map<Pending, Uint8Array>();
   readonly #greedy = new WeakSet<Reader>(); // whose last answer was no small one
@@ -84,7 +85,7 @@ export class ReadServing {
     const unparked = this.#unparked.length > 0;
     if (unparked) this.#unparked = this.#serveAll(this.#unparked, true);
     if (this.#scans.size > 0) this.#serveScans();
-    if ((unparked || this.#due.length > 0) && this.#later.size < LATER_MAX) this.#context.host.wake(); // else their answers do
+    if ((unparked || this.#due.length > 0) && this.#later.length < LATER_MAX) this.#context.host.wake(); // else their answers do
   }
 
   /** Lets go of what was answered, as its deadline has passed, or has lost its asker, or what it relies on. */
@@ -104,7 +105,7 @@ export class ReadServing {
       const fits = status !== 0 || hasRoom(pending.reader, large);
       if (body === undefined || fits) this.answer(pending, round, FRAME.values, status, bytes, start, end);
       else {
-        this.#later.delete(pending);
+        this.#onBack(pending);
         const tag = this.tagFor(pending, round);
         this.#park({ round, pending, body, tag, scan: null, large });
       }
@@ -135,7 +136,7 @@ export class ReadServing {
     start: number,
     end: number,
   ): void {
-    if (this.#later.size > 0) this.#later.delete(pending);
+    this.#onBack(pending);
     if (status !== 0) {
       const text = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
       if (round.isLost)
@@ -150,6 +151,11 @@ export class ReadServing {
       pending.onReply?.(frame, false); // a view that it has opened is nobody's
       this.#context.notLeader(pending);
     }
+  }
+
+  #onBack(pending: Pending): void {
+    const at = this.#later.indexOf(pending);
+    if (at >= 0) this.#later.splice(at, 1);
   }
 
   /** What a round relied on is over. */
@@ -171,7 +177,7 @@ export class ReadServing {
   #serve(round: Round, unparked: boolean): boolean {
     while (round.next < round.reads.length) {
       const left = unparked ? this.#largeTurnBytes : this.#turnBytes;
-      if (left <= 0 || this.#later.size >= LATER_MAX) return false;
+      if (left <= 0 || this.#later.length >= LATER_MAX) return false;
       const end = this.#ready(round, unparked);
       if (end > round.at) this.#read(round, end);
     }
@@ -187,7 +193,7 @@ export class ReadServing {
   #serveScans(): void {
     const refusal = stateRefusal(this.#context.host);
     for (const [reader, scans] of this.#scans) {
-      if (this.#scanning >= SCANS_MAX || this.#later.size >= LATER_MAX) return; // their answers bring us here again
+      if (this.#scanning >= SCANS_MAX || this.#later.length >= LATER_MAX) return; // their answers bring us here again
       const next = scans.shift();
       this.#scans.delete(reader);
       if (scans.length > 0) this.#scans.set(reader, scans); // behind the others, where this loop comes by again
@@ -261,7 +267,7 @@ export class ReadServing {
       if (length >= SMALL_ANSWER_BYTES) this.#greedy.add(pending.reader);
       else this.#greedy.delete(pending.reader);
       if (length === 0) {
-        this.#later.add(pending);
+        this.#later.push(pending);
         if (this.#small) this.#doubtful.set(pending, bytes.slice(body, body + asks));
       } else host.tags.release(u32At(out, at + 4))?.(0, out, start, start + length);
       at += readBytes(length);
@@ -277,10 +283,10 @@ export class ReadServing {
       return;
     }
     const { machine, host } = this.#context;
-    this.#later.add(pending);
+    this.#later.push(pending);
     this.#scanning += 1;
     const tag = host.tags.take((status, bytes, start, end) => {
-      this.#later.delete(pending);
+      this.#onBack(pending);
       this.#scanning -= 1;
       const lost = errorCodeOf(status) === 'ERAFT_SNAPSHOT_LOST';
       if (lost && onViewLost?.() === true) return;

@@ -7,9 +7,11 @@
 // Rests:   a session stays in the group that it was opened in, which the key names. Session ids are revisions, so one that is unknown has expired and is never new; sequences have no gaps. The secret in
 //          the key keeps everybody else out of the session (native/core/src/store/drafts.rs).
 // Checked: test/server/idempotency.test.ts (copies at once, after a restart, at another replica).
+
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
+import { NumberMap } from '../base/number-map.js';
 import type { Condition, Operation } from '../client/key-value.js';
 import { operationCommand } from '../client/options.js';
 import type { Requester } from '../kv/requester.js';
@@ -89,7 +91,7 @@ export class IdempotentWriter implements Requester {
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
   readonly #clock: Clock;
-  readonly #waiting = new Map<number, Waiting>();
+  readonly #waiting = new NumberMap<Waiting>();
   #lastRequest = 0;
   /** The newest that was asked for. */
   #map: ShardMap = FIRST_MAP;
@@ -172,9 +174,8 @@ export class IdempotentWriter implements Requester {
 
   reply(frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
-    const waiting = this.#waiting.get(request);
+    const waiting = this.#waiting.take(request);
     if (waiting === undefined) return;
-    this.#waiting.delete(request);
     try {
       if (kind === waiting.answerKind) waiting.answer(frameBody(copyOf(frame, 0, frame.length)));
       else if (kind === FRAME.error) waiting.reject(decodeError(frameBody(frame)));
@@ -193,7 +194,7 @@ export class IdempotentWriter implements Requester {
     return new Promise((resolve, reject) => {
       do this.#lastRequest = (this.#lastRequest % 0xffff_ffff) + 1;
       while (this.#waiting.has(this.#lastRequest));
-      this.#waiting.set(this.#lastRequest, { answerKind, answer: (body) => resolve(decode(body)), reject });
+      this.#waiting.add(this.#lastRequest, { answerKind, answer: (body) => resolve(decode(body)), reject });
       stampRequest(frame, kind, this.#lastRequest, timeoutMs, group);
       this.#service.handle(frame, this);
     });

@@ -1,0 +1,42 @@
+// NumberMap beside a Map.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { NumberMap } from '../../ts/base/number-map.js';
+
+const seed = process.env.ERAFT_SEED;
+const runs = seed === undefined ? {} : { seed: Number(seed) };
+
+/** Those that differ in their upper bits alone want the same slot. */
+const key = fc.tuple(fc.nat(20), fc.nat(3)).map(([low, high]) => low + high * 2 ** 32);
+
+test('it holds what a Map holds, in the same order', () => {
+  fc.assert(
+    fc.property(fc.array(fc.tuple(fc.boolean(), key), { maxLength: 400, size: 'max' }), (steps) => {
+      const map = new NumberMap<number>();
+      const model = new Map<number, number>();
+      for (const [value, [adds, key]] of steps.entries()) {
+        if (adds) map.add(key, value);
+        else assert.equal(map.take(key), model.get(key));
+        model.delete(key);
+        if (adds) model.set(key, value);
+        assert.equal(map.size, model.size);
+        for (const [key, value] of model) assert.equal(map.get(key), value);
+      }
+      assert.deepEqual(map.entries(), [...model]);
+    }),
+    runs,
+  );
+});
+
+test('it loses nothing while it grows and shrinks', () => {
+  const map = new NumberMap<number>();
+  const keys = Array.from({ length: 20_000 }, (_, i) => 2 ** 52 + i);
+  for (const key of keys) map.add(key, key);
+  for (const key of keys) assert.equal(map.take(key), key);
+  assert.deepEqual(map.entries(), []);
+  map.add(1, 0);
+  assert.equal(map.has(1), true);
+  map.clear();
+  assert.deepEqual([map.size, map.has(1)], [0, false]);
+});

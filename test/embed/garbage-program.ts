@@ -1,0 +1,47 @@
+// Prints how many bytes each kind of call leaves among V8's old objects. A process of its own: node:test keeps track of every promise.
+import { setImmediate } from 'node:timers/promises';
+import { getHeapSpaceStatistics } from 'node:v8';
+import { Client } from '../../ts/client.js';
+import { Store } from '../../ts/index.js';
+
+const collect = globalThis.gc as unknown as (young?: true) => void;
+
+const ROUNDS = 500;
+const CALLERS = 50;
+const TRIES = 4;
+
+const oldBytes = (): number =>
+  getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
+
+/** Callers are out of step with each other, so that several frames are always on their way. */
+async function caller(call: () => Promise<unknown>, turnsLate: number): Promise<void> {
+  for (let round = 0; round < ROUNDS; round++) {
+    for (let turns = (turnsLate + round) % 4; turns > 0; turns--) await setImmediate();
+    await call();
+  }
+}
+
+/** The least of several tries: the compiler makes old objects, too, until it is done. */
+async function oldBytesOf(call: () => Promise<unknown>): Promise<number> {
+  let least = Number.POSITIVE_INFINITY;
+  for (let i = 0; i < TRIES; i++) {
+    collect();
+    const before = oldBytes();
+    await Promise.all(Array.from({ length: CALLERS }, (_, i) => caller(call, i)));
+    collect(true);
+    collect(true); // what survives twice is old
+    least = Math.min(least, (oldBytes() - before) / (ROUNDS * CALLERS));
+  }
+  return least;
+}
+
+await using store = await Store.open({ dir: process.argv[2] ?? '' });
+const { address } = await store.serve({ listen: '127.0.0.1:0' });
+await using client = await Client.connect(address);
+await client.put('a', 'b');
+console.log(
+  JSON.stringify({
+    put: await oldBytesOf(() => client.put('a', 'b')),
+    get: await oldBytesOf(() => client.get('a')),
+  }),
+);
