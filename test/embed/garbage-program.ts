@@ -39,7 +39,7 @@ await using store = await Store.open({ dir: process.argv[2] ?? '' });
 const { address } = await store.serve({ listen: '127.0.0.1:0' });
 await using client = await Client.connect(address);
 await client.put('a', 'b');
-console.log(
+process.stdout.write(
   JSON.stringify({
     put: await oldBytesOf(() => client.put('a', 'b')),
     get: await oldBytesOf(() => client.get('a')),
