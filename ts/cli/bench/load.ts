@@ -139,7 +139,7 @@ export class Load {
       due = (Math.floor((now() - start) / burstNs) + 1) * burst;
       begin();
     });
-    start = now();
+    start = pacer.startMs * 1e6;
     while (!this.#stopped) await pause(STOP_MS);
     await pacer.stop();
     // What has not begun by now is told as `behindMax`, and left.

@@ -4,8 +4,10 @@ import { CELL, type PacerData } from './pacer.js';
 
 const { cells, everyMs } = workerData as PacerData;
 
-function run(): void {
-  for (let next = performance.now() + everyMs; ; next += everyMs) {
+/** @param start - not when the word came here: each alarm would be late by as much, and that would count as latency */
+function run(start: bigint): void {
+  const sinceMs = Number(process.hrtime.bigint() - start) / 1e6;
+  for (let next = performance.now() - sinceMs + everyMs; ; next += everyMs) {
     const left = next - performance.now();
     if (left > 0) Atomics.wait(cells, CELL.stopped, 0, left);
     if (Atomics.load(cells, CELL.stopped) !== 0) return;

@@ -13,16 +13,19 @@ export interface PacerData {
 export const CELL = { stopped: 0, ringing: 1 } as const;
 
 export class Pacer {
+  /** By `performance.now()`. */
+  readonly startMs = performance.now();
   readonly #worker: Worker;
   readonly #cells: Int32Array;
 
   private constructor(worker: Worker, cells: Int32Array) {
     this.#worker = worker;
     this.#cells = cells;
+    worker.postMessage(process.hrtime.bigint()); // the clock that threads have in common
   }
 
   /**
-   * Calls `onAlarm` every `everyMs` milliseconds, counted from the moment in which this resolves, until `stop`.
+   * Calls `onAlarm` every `everyMs` milliseconds, counted from `startMs`, until `stop`.
    *
    * Late by some hundredth of a millisecond, as a rule.
    */
@@ -35,7 +38,6 @@ export class Pacer {
       Atomics.store(cells, CELL.ringing, 0);
       onAlarm();
     });
-    worker.postMessage(0);
     return new Pacer(worker, cells);
   }
 
