@@ -4,15 +4,18 @@
 //   $ERAFT_DISK_FAULTS.fail exists:  fsync and fdatasync fail with EIO.
 //   $ERAFT_DISK_FAULTS.full exists:  whatever would take new space fails with ENOSPC.
 //   $ERAFT_DISK_FAULTS.quota exists: the same with EDQUOT.
+//   $ERAFT_DISK_FAULTS.cut exists:   no disk fault: writing to a TCP socket fails, unless its own port is $OPEN_PORT.
 //
 // Space that a file already has can still be overwritten on a full disk, as on a real one.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netinet/in.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/types.h>
 #include <sys/uio.h>
@@ -43,6 +46,15 @@ static int full(int fd, off_t end) {
   return 1;
 }
 
+static int cut(int fd) {
+  struct sockaddr_in own;
+  socklen_t size = sizeof own;
+  if (!fault("cut") || getsockname(fd, (struct sockaddr *)&own, &size) != 0 || own.sin_family != AF_INET) return 0;
+  if (ntohs(own.sin_port) == atoi(getenv("OPEN_PORT"))) return 0;
+  errno = ECONNRESET;
+  return 1;
+}
+
 #define REAL(type, name, ...)                        \
   static type (*real)(__VA_ARGS__);                  \
   if (!real) real = (type(*)(__VA_ARGS__))dlsym(RTLD_NEXT, name)
@@ -66,7 +78,11 @@ int fdatasync(int fd) {
 
 ssize_t write(int fd, const void *buf, size_t n) {
   REAL(ssize_t, "write", int, const void *, size_t);
-  return full(fd, lseek(fd, 0, SEEK_CUR) + (off_t)n) ? -1 : real(fd, buf, n);
+  return cut(fd) || full(fd, lseek(fd, 0, SEEK_CUR) + (off_t)n) ? -1 : real(fd, buf, n);
+}
+ssize_t writev(int fd, const struct iovec *v, int count) {
+  REAL(ssize_t, "writev", int, const struct iovec *, int);
+  return cut(fd) ? -1 : real(fd, v, count);
 }
 ssize_t pwrite(int fd, const void *buf, size_t n, off_t at) {
   REAL(ssize_t, "pwrite", int, const void *, size_t, off_t);

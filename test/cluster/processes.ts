@@ -43,6 +43,11 @@ export interface ClusterOptions {
 /** A port at which nobody listens. */
 const NOWHERE = 1;
 
+/** Compiles disk-faults.c, for LD_PRELOAD. */
+export function buildFaults(library: string): void {
+  execFileSync('gcc', ['-O1', '-shared', '-fPIC', '-o', library, DISK_FAULTS_SOURCE, '-ldl']);
+}
+
 export class ProcessCluster {
   readonly #folder = mkdtempSync(join(tmpdir(), 'eraft-cluster-'));
   readonly #members: Member[] = [];
@@ -64,9 +69,7 @@ export class ProcessCluster {
   /** Folders and ports, and no process: for data that is put there before. */
   static async prepare(options: ClusterOptions = {}): Promise<ProcessCluster> {
     const cluster = new ProcessCluster(options);
-    if (options.faultyDisks) {
-      execFileSync('gcc', ['-O1', '-shared', '-fPIC', '-o', cluster.#preload, DISK_FAULTS_SOURCE, '-ldl']);
-    }
+    if (options.faultyDisks) buildFaults(cluster.#preload);
     for (const id of [1, 2, 3]) {
       const dir = join(cluster.#folder, `replica-${id}`);
       cluster.#members.push({

@@ -4,6 +4,12 @@ import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { cleanEnvironment, MAIN } from '../cli/run.js';
 
+/** Which program runs, and what is added to its environment. */
+export interface Launch {
+  readonly executable: string;
+  readonly env: Readonly<Record<string, string>>;
+}
+
 /** A process of `eraft serve`, and what it says. */
 export class Server {
   readonly #child: ChildProcess;
@@ -23,19 +29,31 @@ export class Server {
   }
 
   /** Resolves when it serves clients. */
-  static async start(dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
+  static start(dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
+    return Server.launch({ executable: MAIN, env: {} }, dir, port, peerPort, ...more);
+  }
+
+  static async launch(how: Launch, dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
     const addresses = ['--listen', `127.0.0.1:${port}`, '--peer-listen', `127.0.0.1:${peerPort}`];
     const child = spawn(
       process.execPath,
-      [MAIN, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...more],
+      [how.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...more],
       {
-        env: cleanEnvironment(),
+        env: cleanEnvironment(how.env),
         stdio: ['pipe', 'pipe', 'pipe'], // it ends with this process, whatever becomes of it,
       },
     );
     const server = new Server(child);
     await server.says(/serving clients on/);
     return server;
+  }
+
+  get pid(): number {
+    return this.#child.pid ?? 0;
+  }
+
+  get log(): readonly string[] {
+    return this.#said;
   }
 
   /** Resolves when it has said so. @throws AssertionError (rejects) when it ends before */

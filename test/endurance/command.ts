@@ -1,0 +1,28 @@
+// npm run test:endurance -- [--minutes 120] [--seed N]
+import { parseArgs } from 'node:util';
+import { amountOf, judge } from '../../bench/soak/verdict.js';
+import { endure } from './endurance.js';
+
+/** Long enough for clients to leave a silent node, and for its shards to be far behind. */
+const FAULT_MS_MAX = 30_000;
+/** Tables and connections come and go. */
+const DESCRIPTORS_SLACK = 32;
+
+const { values } = parseArgs({ options: { minutes: { type: 'string', default: '120' }, seed: { type: 'string' } } });
+const seed = Number(values.seed ?? Date.now() % 1_000_000);
+const minutes = Number(values.minutes);
+const tell = (line: string): void => void process.stdout.write(`${line}\n`);
+
+tell(`the same events again: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
+const samples = await endure({ seed, minutes, faultMsMax: FAULT_MS_MAX, tell });
+tell('nothing was lost, and no user has met an error');
+
+const warm = samples.slice(Math.ceil(samples.length / 4));
+for (const name of ['nodeBytes', 'usersBytes'] as const) {
+  const { verdict, median, growth } = judge({ name, kind: 'rss', values: warm.map((sample) => sample[name]) });
+  tell(`${name}: ${verdict}; median ${amountOf('rss', median)}, growth ${amountOf('rss', growth)}`);
+  if (verdict === 'drift') process.exitCode = 1;
+}
+const [first = 0, last = 0] = [warm[0]?.nodeDescriptors, warm.at(-1)?.nodeDescriptors];
+tell(`nodeDescriptors: from ${first} to ${last}`);
+if (last > first + DESCRIPTORS_SLACK) process.exitCode = 1;

@@ -1,0 +1,125 @@
+// A week in a day: five nodes and eight shards serve their users, while one thing after the other goes wrong.
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { readdirSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+import { rssBytesOf } from '../../bench/lib/processes.js';
+import type { Client } from '../../ts/client.js';
+import { Chance } from '../../ts/simulation/chance.js';
+import type { Text } from '../cluster/bank.js';
+import { withFolder } from '../embed/folder.js';
+import { LOSSES, MISHAPS, type Scene, settled, upgrade, withRestored } from './events.js';
+import { MACHINES, PATIENCE_MS, Site } from './site.js';
+import { SHARDS, Users } from './users.js';
+
+export interface Plan {
+  readonly seed: number;
+  /** Rounds are begun for so long, and one at least. Each has every kind of event. */
+  readonly minutes: number;
+  /** Of a fault. It lasts at least until the users have got on in spite of it. */
+  readonly faultMsMax: number;
+  readonly tell: (line: string) => void;
+}
+
+/** After a round. The first machine is never restarted once it is upgraded, so that a leak shows. */
+export interface Sample {
+  readonly nodeBytes: number;
+  readonly nodeDescriptors: number;
+  readonly usersBytes: number;
+}
+
+const CLIENTS = 3;
+const EVENT_MS_MAX = 4 * PATIENCE_MS;
+
+/** @throws the first wrong answer, error or standstill */
+export async function endure(plan: Plan): Promise<Sample[]> {
+  const samples: Sample[] = [];
+  await withFolder(async (folder) => {
+    const site = new Site(folder);
+    const users = new Users(new Chance(plan.seed, 'users'));
+    const clients: Client[] = [];
+    try {
+      await site.open();
+      while (clients.length <= CLIENTS) clients.push(await site.connect());
+      samples.push(...(await live(plan, site, users, clients)));
+    } catch (error) {
+      for (const { id, server } of site.machines) plan.tell(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
+      throw error;
+    } finally {
+      users.failed.catch(() => undefined);
+      await Promise.all([users.stop(), ...clients.map((client) => client.close({ timeoutMs: 1 }))]);
+      await site.close();
+    }
+  });
+  return samples;
+}
+
+async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]: Client[]): Promise<Sample[]> {
+  const [elder, ...others] = site.machines;
+  assert.ok(operator && elder);
+  const chance = new Chance(plan.seed, 'events');
+  const endure = async (): Promise<void> =>
+    void (await Promise.all([delay(chance.below(plan.faultMsMax)), users.progress()]));
+  const scene: Scene = { site, users, operator, endure };
+  const begun = performance.now();
+  const minutes = (): number => (performance.now() - begun) / 60_000;
+  const happen = async (name: string, event: () => Promise<void>): Promise<void> => {
+    await watched(
+      name,
+      users,
+      event()
+        .then(() => settled(scene))
+        .then(() => users.progress()),
+    );
+    plan.tell(`${minutes().toFixed(1)} min  ${name}: longest step ${users.takeLongestMs().toFixed(0)} ms`);
+  };
+
+  await happen('founded', async () => {
+    await operator.cluster.setVoters(MACHINES);
+    for (const place of SHARDS.slice(1)) await operator.cluster.split(place);
+    await users.start(clients);
+  });
+  await happen('upgraded', () => upgrade(scene));
+  const samples: Sample[] = [];
+  do {
+    for (const [name, event] of chance.shuffled(Object.entries({ ...MISHAPS, ...LOSSES }))) {
+      const machine = chance.pick(name in LOSSES ? others : site.machines);
+      await happen(`node ${machine.id} ${name}`, () => event(scene, machine));
+    }
+    samples.push(sampleOf(elder.server?.pid ?? 0));
+    plan.tell(`${users.steps} steps; ${JSON.stringify(samples.at(-1))}`);
+  } while (minutes() < plan.minutes);
+  await watched('the end', users, compare(scene));
+  return samples;
+}
+
+/** Ends as soon as a user fails, or when nothing comes of it. */
+async function watched(name: string, users: Users, work: Promise<void>): Promise<void> {
+  const over = new AbortController();
+  const late = delay(EVENT_MS_MAX, undefined, over).then(() => assert.fail('the cluster does not get over it'));
+  try {
+    await Promise.race([work, users.failed, late]);
+  } catch (cause) {
+    throw new Error(name, { cause });
+  } finally {
+    over.abort();
+  }
+}
+
+async function compare({ site, users, operator }: Scene): Promise<void> {
+  const kv = operator.as('utf8', 'utf8');
+  await users.stop();
+  await users.verify(kv);
+  await withRestored(site, operator, async (restored) => assert.equal(await digestOf(restored), await digestOf(kv)));
+}
+
+async function digestOf(kv: Text): Promise<string> {
+  const hash = createHash('sha256');
+  for await (const { key, value } of kv.scan()) hash.update(`${key}=${value}\n`);
+  return hash.digest('hex');
+}
+
+function sampleOf(pid: number): Sample {
+  const nodeDescriptors = readdirSync(`/proc/${pid}/fd`).length;
+  return { nodeBytes: rssBytesOf(pid), nodeDescriptors, usersBytes: process.memoryUsage.rss() };
+}

@@ -1,0 +1,114 @@
+// What happens to a cluster in a week. One thing at a time: each is something that clients should not notice.
+import assert from 'node:assert/strict';
+import { rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Client } from '../../ts/client.js';
+import type { Store } from '../../ts/index.js';
+import { sumByGetMany, type Text } from '../cluster/bank.js';
+import { MACHINES, type Machine, type Site } from './site.js';
+import { COUNTERS, type Users } from './users.js';
+
+export interface Scene {
+  readonly site: Site;
+  readonly users: Users;
+  readonly operator: Client;
+  /** Resolves when a fault has lasted long enough. */
+  endure(): Promise<void>;
+}
+
+const LOOK_MS = 200;
+
+/** Resolves when all nodes vote, and every shard is on three of them that keep up. */
+export async function settled({ site, operator }: Scene): Promise<void> {
+  for (; ; await delay(LOOK_MS)) {
+    const [{ replicas, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
+    const well = replicas.filter((node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0);
+    const ids = site.machines.map(({ id }) => id);
+    const isWhole = shards.every(
+      ({ nodes, learners }) => nodes.filter((id) => ids.includes(id)).length === 3 && learners.length === 0,
+    );
+    if (well.length === MACHINES && isWhole && !replicas.some(({ diskFull }) => diskFull)) return;
+  }
+}
+
+const afflict =
+  (fault: 'cut' | 'full' | 'stall') =>
+  async (scene: Scene, machine: Machine): Promise<void> => {
+    const end = scene.site.afflict(machine, fault);
+    await scene.endure();
+    end();
+  };
+
+/** They leave the process alive. */
+export const MISHAPS = {
+  'cut off': afflict('cut'),
+  'disk full': afflict('full'),
+  'disk stalled': afflict('stall'),
+
+  async frozen(scene: Scene, { server }: Machine): Promise<void> {
+    assert.ok(server);
+    process.kill(server.pid, 'SIGSTOP');
+    await scene.endure();
+    process.kill(server.pid, 'SIGCONT');
+  },
+
+  async 'certificate renewed'({ site, operator }: Scene, machine: Machine): Promise<void> {
+    const expiry = async (): Promise<unknown> =>
+      (await operator.status()).replicas.find(({ id }) => id === machine.id)?.tls?.expiresAt;
+    const before = await expiry();
+    await site.renew(machine);
+    while ([before, undefined].includes(await expiry())) await delay(LOOK_MS);
+  },
+
+  async 'backed up'({ site, users, operator }: Scene): Promise<void> {
+    const before = [...users.counts];
+    await withRestored(site, operator, async (kv) => {
+      for (const [i, entry] of (await kv.getMany(COUNTERS)).entries())
+        assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTERS[i]}`);
+      assert.equal(await sumByGetMany(kv), 0, 'the sum of all accounts in the backup');
+    });
+  },
+};
+
+/** They end the process. */
+export const LOSSES = {
+  async killed(scene: Scene, machine: Machine): Promise<void> {
+    await machine.server?.stop('SIGKILL');
+    await scene.endure();
+    await scene.site.start(machine);
+  },
+
+  async replaced({ site, operator }: Scene, machine: Machine): Promise<void> {
+    const lost = machine.id;
+    await machine.server?.stop('SIGKILL');
+    await site.startAnew(machine);
+    await operator.cluster.replace(lost, machine.id);
+  },
+};
+
+/** Node by node, as docs/upgrades.md says. */
+export async function upgrade(scene: Scene): Promise<void> {
+  const { site, operator } = scene;
+  const { featureLevel } = await operator.status();
+  site.installNextVersion();
+  for (const machine of site.machines) {
+    await machine.server?.stop();
+    await site.start(machine);
+    await settled(scene);
+  }
+  while ((await operator.status()).featureLevel === featureLevel) await delay(LOOK_MS);
+}
+
+/** Makes a backup, and opens it as a store of its own. */
+export async function withRestored(site: Site, from: Client, look: (kv: Text) => Promise<void>): Promise<void> {
+  const [file, dir] = [join(site.folder, 'backup'), join(site.folder, 'restored')];
+  await writeFile(file, from.backup());
+  await site.run('restore', file, '--data-dir', dir);
+  {
+    const { Store: Installed } = (await import(site.library)) as { Store: typeof Store };
+    await using store = await Installed.open({ dir });
+    await look(store.as('utf8', 'utf8'));
+  }
+  await rm(dir, { recursive: true });
+}
