@@ -17,13 +17,14 @@ test('it holds what a Map holds, in the same order', () => {
       const model = new Map<number, number>();
       for (const [value, [adds, key]] of steps.entries()) {
         if (adds) map.add(key, value);
-        else assert.equal(map.take(key), model.get(key));
+        else assert.equal(map.remove(key), model.get(key));
         model.delete(key);
         if (adds) model.set(key, value);
         assert.equal(map.size, model.size);
         for (const [key, value] of model) assert.equal(map.get(key), value);
       }
       assert.deepEqual(map.entries(), [...model]);
+      assert.deepEqual(new Set(map.keysWhere(() => true)), new Set(model.keys()));
     }),
     runs,
   );
@@ -33,7 +34,7 @@ test('it loses nothing while it grows and shrinks', () => {
   const map = new NumberMap<number>();
   const keys = Array.from({ length: 20_000 }, (_, i) => 2 ** 52 + i);
   for (const key of keys) map.add(key, key);
-  for (const key of keys) assert.equal(map.take(key), key);
+  for (const key of keys) assert.equal(map.remove(key), key);
   assert.deepEqual(map.entries(), []);
   map.add(1, 0);
   assert.equal(map.has(1), true);

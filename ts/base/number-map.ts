@@ -3,12 +3,13 @@
 // V8's Map makes a new table every few deletions, and the discarded one keeps its values. Once a Map has lived for a while, its
 // tables are made among the old objects, where only a full collection finds out that they are garbage. Until then each request
 // that stood in one survives, with its promises and buffers: a fourth of all that a busy client allocated, and pauses of 10 ms.
+import { randomInt } from 'node:crypto';
 
 const SLOTS_MIN = 8;
 /** A table up to this size never shrinks: a load comes in waves. */
 const SLOTS_KEPT = 1024;
-/** 2^32 divided by the golden ratio: spreads numbers that follow each other (Knuth, The Art of Computer Programming, 6.4). */
-const SPREAD = 0x9e37_79b1;
+/** Clients choose their request numbers, and must not know which ones want the same slot. Nothing but speed depends on it. */
+const SALT = randomInt(2 ** 32) | 0;
 
 /** By whole numbers, in the order of their coming. Open addressing with linear probing; only a change of size allocates. */
 export class NumberMap<V extends NonNullable<unknown>> {
@@ -42,8 +43,8 @@ export class NumberMap<V extends NonNullable<unknown>> {
     this.#fill(slot, key, this.#arrivals++, value);
   }
 
-  /** Removes a key. @returns its value, if it was here */
-  take(key: number): V | undefined {
+  /** @returns its value, if it was here */
+  remove(key: number): V | undefined {
     const slot = this.#slotOf(key);
     const value = this.#values[slot];
     if (value === undefined) return undefined;
@@ -53,7 +54,16 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return value;
   }
 
-  /** A copy, the oldest first. */
+  /** In no order. */
+  keysWhere(test: (value: V) => boolean): number[] {
+    const keys: number[] = [];
+    this.#values.forEach((value, slot) => {
+      if (value !== undefined && test(value)) keys.push(this.#keyAt(slot));
+    });
+    return keys;
+  }
+
+  /** A copy, the oldest first. Sorts: not for each turn. */
   entries(): [key: number, value: V][] {
     const slots = [...this.#values.keys()].filter((slot) => this.#values[slot] !== undefined);
     slots.sort((a, b) => this.#arrivalAt(a) - this.#arrivalAt(b));
@@ -113,6 +123,9 @@ export class NumberMap<V extends NonNullable<unknown>> {
   }
 }
 
+/** The constants are those of MurmurHash3's last step. */
 function homeOf(key: number, mask: number): number {
-  return Math.imul(key, SPREAD) >>> Math.clz32(mask);
+  const salted = key ^ SALT;
+  const mixed = Math.imul(salted ^ (salted >>> 16), 0x85eb_ca6b);
+  return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2_ae35) >>> Math.clz32(mask);
 }

@@ -119,7 +119,7 @@ export class Channel implements LinkEvents {
 
   lost(requests: readonly number[], reason: EraftError): void {
     if (requests.length === 0) return;
-    for (const request of requests) this.#awaiting.take(request)?.onLost(reason);
+    for (const request of requests) this.#awaiting.remove(request)?.onLost(reason);
     if (this.#up) for (const user of this.#users) user.onUp();
   }
 
@@ -158,7 +158,7 @@ export class Channel implements LinkEvents {
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
       if (request === 0) throw error;
-      this.#awaiting.take(request);
+      this.#awaiting.remove(request);
       awaiting?.onRefused(error);
       if (error.leader === undefined) return;
       if (group === DEFAULT_GROUP) this.#link.follow(error.leader);
@@ -171,7 +171,7 @@ export class Channel implements LinkEvents {
         );
       }
       awaiting.onAnswer(frameBody(frame)); // throws before it is forgotten: then `down` tells it that its answer is lost
-      this.#awaiting.take(request);
+      this.#awaiting.remove(request);
     }
   }
 }

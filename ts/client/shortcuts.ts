@@ -1,7 +1,6 @@
 // Connections beside the one to the cluster: straight to the nodes that lead the shards in use.
 //
 // Any node passes on what another one has to answer, so nothing depends on them: what finds no shortcut goes the usual way.
-
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
@@ -174,7 +173,7 @@ class Shortcut {
     const isLed = code !== 'ERAFT_NOT_LEADER';
     this.#take(frame, isLed);
     if (socket !== this.#socket) return; // it has failed
-    this.#unanswered.take(readFrameHeader(frame).request);
+    this.#unanswered.remove(readFrameHeader(frame).request);
     if (code !== undefined && isLed) this.#backoff.wait(() => undefined); // others may know better where to go
   }
 

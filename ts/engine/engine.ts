@@ -5,7 +5,6 @@
 //       runner.ts applies them on every replica, snapshots.ts keeps the journal short.
 // Not:  consensus, sessions, members, disks, or how a replica catches up: all that is the store's.
 // May import: ts/embed, ts/kv, ts/client and below. Start here; replica.ts is what users see.
-
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
@@ -136,7 +135,7 @@ export class Engine {
   #track<T>(call: Promise<T>): Promise<T> {
     const number = this.#callsMade++;
     this.#calls.add(number, call);
-    return call.finally(() => this.#calls.take(number));
+    return call.finally(() => this.#calls.remove(number));
   }
 
   readonly #onSnapshotFailed = (error: unknown): void => {

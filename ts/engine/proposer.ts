@@ -92,7 +92,7 @@ export class Proposer {
   }
 
   #take(sequence: number): Callers['resolves'] {
-    const resolves = this.#sent.take(sequence)?.resolves ?? [];
+    const resolves = this.#sent.remove(sequence)?.resolves ?? [];
     this.#count -= resolves.length;
     return resolves;
   }

@@ -22,7 +22,7 @@ export class Tags {
 
   /** The handler of `tag`, which is free again. */
   release(tag: number): AnswerHandler | undefined {
-    return this.#handlers.take(tag);
+    return this.#handlers.remove(tag);
   }
 
   /** Nothing more will be answered: tells everybody who asked, with the wire number of an error and what it says. */

@@ -93,13 +93,13 @@ export class Forwards {
   }
 
   #forget(request: number): void {
-    this.#pending.take(request);
+    this.#pending.remove(request);
     this.#watches.delete(request);
   }
 
   /** Forgets those whose deadline has passed: their answers may have been lost. */
   #sweep(): void {
-    for (const [request, { pending }] of this.#pending.entries()) if (pending.abandoned()) this.#forget(request);
+    for (const request of this.#pending.keysWhere(({ pending }) => pending.abandoned())) this.#forget(request);
     this.#sweepAt = Math.max(1024, 2 * this.#pending.size);
   }
 }

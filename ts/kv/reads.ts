@@ -116,7 +116,7 @@ export class Reads {
   }
 
   onRead(context: number, index: number): void {
-    const round = this.#asked.take(context);
+    const round = this.#asked.remove(context);
     if (round === undefined) return;
     if (this.#gathering !== null) this.#group.wake(); // there is room for their question
     round.index = index;
@@ -124,7 +124,7 @@ export class Reads {
   }
 
   onReadLost(context: number): void {
-    const round = this.#asked.take(context);
+    const round = this.#asked.remove(context);
     if (round !== undefined) this.#shared.serving.lose(round);
     if (this.#gathering !== null) this.#group.wake();
   }

@@ -64,7 +64,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
   /** Those of them that wait for a change. */
-  readonly #watches = new Set<number>();
+  readonly #watches = new NumberMap<true>();
   #outbox: Uint8Array[] = [];
   #outboxBytes = 0;
   /** What the peer has not read of what was sent, as last looked at. */
@@ -315,7 +315,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#acts.begin(caller, bytes);
-    if (isWatch) caller.countWatches(this.#watches.add(header.request).size);
+    if (isWatch) {
+      this.#watches.add(header.request, true);
+      caller.countWatches(this.#watches.size);
+    }
     this.#inFlight.add(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
     caller.share?.take(this.#hub, bytes.length);
@@ -332,9 +335,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   #release(request: number): void {
-    const bytes = this.#inFlight.take(request);
+    const bytes = this.#inFlight.remove(request);
     if (bytes === undefined) return;
-    if (this.#watches.delete(request)) this.caller?.countWatches(this.#watches.size);
+    if (this.#watches.remove(request)) this.caller?.countWatches(this.#watches.size);
     this.#inFlightBytes -= bytes;
     this.caller?.share?.take(this.#hub, -bytes);
     this.#hub.answered(bytes);

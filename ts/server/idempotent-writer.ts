@@ -7,7 +7,6 @@
 // Rests:   a session stays in the group that it was opened in, which the key names. Session ids are revisions, so one that is unknown has expired and is never new; sequences have no gaps. The secret in
 //          the key keeps everybody else out of the session (native/core/src/store/drafts.rs).
 // Checked: test/server/idempotency.test.ts (copies at once, after a restart, at another replica).
-
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
@@ -174,7 +173,7 @@ export class IdempotentWriter implements Requester {
 
   reply(frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
-    const waiting = this.#waiting.take(request);
+    const waiting = this.#waiting.remove(request);
     if (waiting === undefined) return;
     try {
       if (kind === waiting.answerKind) waiting.answer(frameBody(copyOf(frame, 0, frame.length)));
