@@ -1,0 +1,54 @@
+// A stepped storage in memory goes the same way each time: simulations rest on that.
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { test } from 'node:test';
+import { seededRandom } from '../../ts/base/random.js';
+import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
+import { u32At } from '../../ts/proto/integers.js';
+import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
+import { framed, Held, puts } from './support.js';
+
+/** More than its cache holds. */
+const KEYS = 3_000;
+const AT_ONCE = 100;
+
+const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
+
+/** For each of the same random reads: was it answered from memory? */
+async function hits(memory: string): Promise<string> {
+  const held = await Held.open({ dir: '/data', memory, mode: 'stepped', memtableBytes: 32 << 20 });
+  const { storage } = held;
+  const work = (): void => {
+    while (storage.step());
+    storage.poll();
+  };
+  for (let first = 0; first < KEYS; first += AT_ONCE) {
+    const keys = Array.from({ length: AT_ONCE }, (_, i) => first + i);
+    held.submit(puts(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
+    work();
+    storage.machine.apply(1, held.index, false, true);
+    work();
+  }
+  storage.machine.flush();
+  work();
+  const random = seededRandom(1);
+  const out = new Uint8Array(64 * 1024);
+  let pattern = '';
+  while (pattern.length < 10_000) {
+    const scratch = new ReadScratch();
+    scratch.add(`k${Math.floor(random() * KEYS)}`);
+    const read = framed(1, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+    storage.machine.read(1, read, 0, read.length, out, 0);
+    pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
+    work();
+    storage.answers(out, 0);
+  }
+  await held.close();
+  return pattern;
+}
+
+test('a full cache drops the same blocks each time', async () => {
+  const first = await hits('first');
+  assert.match(first, /hit.*miss/);
+  assert.equal(await hits('second'), first);
+});
