@@ -1,8 +1,8 @@
 // A storage, and as much of a host as it takes to feed it: records in order, one after the other.
 
 import {
-  FRAME_HEADER_BYTES,
   openStorage,
+  PART_HEADER_BYTES,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   type Storage,
@@ -46,18 +46,18 @@ export class Feeder {
   /** The next record, sealed. */
   record(batches: readonly Uint8Array[]): Uint8Array {
     const { log } = this.storage;
-    const payload = batches.reduce((sum, batch) => sum + FRAME_HEADER_BYTES + padded(batch.length), 0);
+    const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
     const view = new DataView(slab.buffer);
     let at = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
       view.setUint32(at, batch.length, true);
-      slab.set(batch, at + FRAME_HEADER_BYTES);
+      slab.set(batch, at + PART_HEADER_BYTES);
       const commands = log.verifyBatch(batch, 0, batch.length);
       if (commands <= 0) throw new BenchError(`the batch is refused: ${commands}`);
       count += commands;
-      at += FRAME_HEADER_BYTES + padded(batch.length);
+      at += PART_HEADER_BYTES + padded(batch.length);
     }
     this.index += 1;
     log.seal(slab, 0, at, RECORD_KINDS.commands, GROUP, this.index, TERM, 0, this.#revision, count);

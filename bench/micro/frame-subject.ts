@@ -6,7 +6,7 @@ import { decodeRaftFrame, encodeRaftFrame, type OutgoingMessage } from '../../ts
 import { CONSISTENCY, decodeReadHead, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
-import { FRAME_HEADER_BYTES as PART_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { PART_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { FrameReader } from '../../ts/transport/frame-reader.js';
 import { BenchError } from '../lib/errors.js';
 import { batchOf, encodeIncrements, encodePuts, putBatches, someKeys, VALUE } from './batches.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOf } from '../../ts/base/errors.js';
-import { FRAME_HEADER_BYTES as CLIENT_HEADER_BYTES } from '../../ts/proto/frame.js';
+import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
@@ -34,7 +34,7 @@ async function split(held: Held, what: Split): Promise<void> {
 async function read(held: Held, group: number, key: string): Promise<string | undefined> {
   const scratch = new ReadScratch();
   scratch.add(key);
-  const frame = framed(3, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(CLIENT_HEADER_BYTES));
+  const frame = framed(3, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
   const out = new Uint8Array(4096);
   held.storage.machine.read(group, frame, 0, frame.length, out, 0);
   if (new DataView(out.buffer).getUint32(0, true) > 0) return undefined;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError, errorCodeOf } from '../../ts/base/errors.js';
 import { MiB } from '../../ts/base/limits.js';
-import { FRAME_HEADER_BYTES as CLIENT_HEADER_BYTES } from '../../ts/proto/frame.js';
+import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
@@ -18,7 +18,7 @@ const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 function readBatch(...keys: string[]): Uint8Array {
   const scratch = new ReadScratch();
   for (const key of keys) scratch.add(key);
-  return scratch.frame(CONSISTENCY.linearizable, 0, 0).subarray(CLIENT_HEADER_BYTES);
+  return scratch.frame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
 }
 
 test('a record is sealed, inspected, submitted, durable, applied, answered', async (t) => {

@@ -12,12 +12,12 @@ import {
   WRITE_FRAME_HEADERS_AT,
   writeFrameDataAt,
 } from '../../ts/proto/command-batch.js';
-import { FRAME_HEADER_BYTES as CLIENT_HEADER_BYTES } from '../../ts/proto/frame.js';
+import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
   ANSWER_HEADER_BYTES,
-  FRAME_HEADER_BYTES,
   openStorage,
+  PART_HEADER_BYTES,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   RESULT_RECORD_HEADER_BYTES,
@@ -51,18 +51,18 @@ export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
   const frame = emptyWriteFrame(scratch.headers, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, scratch.headers);
   scratch.copyData(frame, writeFrameDataAt(scratch.headers), 0, scratch.dataBytes);
-  return frame.subarray(CLIENT_HEADER_BYTES);
+  return frame.subarray(FRAME_HEADER_BYTES);
 }
 
 const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
 /** { length, tag, bytes, padding }. */
 export function framed(tag: number, bytes: Uint8Array): Uint8Array {
-  const out = new Uint8Array(padded(FRAME_HEADER_BYTES + bytes.length));
+  const out = new Uint8Array(padded(PART_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
   view.setUint32(0, bytes.length, true);
   view.setUint32(4, tag, true);
-  out.set(bytes, FRAME_HEADER_BYTES);
+  out.set(bytes, PART_HEADER_BYTES);
   return out;
 }
 
@@ -127,13 +127,13 @@ export class Held {
 
   /** The next record with these batches, sealed. */
   record(...batches: readonly Uint8Array[]): Uint8Array {
-    const payload = batches.reduce((sum, batch) => sum + FRAME_HEADER_BYTES + padded(batch.length), 0);
+    const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
     let at = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
       slab.set(framed(0, batch), at);
-      at += FRAME_HEADER_BYTES + padded(batch.length);
+      at += PART_HEADER_BYTES + padded(batch.length);
       const commands = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commands > 0, `refused: ${commands}`);
       count += commands;
@@ -201,8 +201,8 @@ export class Held {
       const batches: Uint8Array[] = [];
       for (let from = at + RESULT_RECORD_HEADER_BYTES; from < end; ) {
         const length = view.getUint32(from, true);
-        batches.push(out.slice(from + FRAME_HEADER_BYTES, from + FRAME_HEADER_BYTES + length));
-        from += FRAME_HEADER_BYTES + padded(length);
+        batches.push(out.slice(from + PART_HEADER_BYTES, from + PART_HEADER_BYTES + length));
+        from += PART_HEADER_BYTES + padded(length);
       }
       assert.equal(batches.length, view.getUint32(at + 16, true));
       const u64 = (offset: number): number => Number(view.getBigUint64(at + offset, true));
@@ -254,5 +254,5 @@ export function scanRequest(limit: number, snapshot: number): Uint8Array {
     pageBytes: MiB,
     snapshot,
   };
-  return encodeScanRequest(request).subarray(CLIENT_HEADER_BYTES);
+  return encodeScanRequest(request).subarray(FRAME_HEADER_BYTES);
 }

@@ -7,7 +7,8 @@ import { splitLimitsOf } from '../proto/splitting.js';
 import { type Atlas, FIRST_SHARD } from './atlas.js';
 import { Choices } from './choices.js';
 import { History } from './history.js';
-import { type PlanNode, planPlacement } from './plan.js';
+import { isSame, Moves } from './moves.js';
+import type { PlanNode } from './plan.js';
 import type { Rows } from './rows.js';
 import { lackOfRoom, objectionTo, textOf } from './split-rules.js';
 
@@ -35,16 +36,7 @@ export interface ControllerPorts {
 const REPLICAS_DEFAULT = 3;
 const LOOK_MS = 200;
 const AGAIN_MS = 1_000;
-/** Shards that move at the same time. */
-const MOVES_MAX = 2;
-/** A move that takes longer, as one to a full disk does, holds up no others. */
-const SLOW_MS = 600_000;
 const WISHES_MAX = 256;
-
-interface Move {
-  readonly to: readonly number[];
-  readonly since: number;
-}
 
 interface Wish {
   readonly request: PlacementRequest;
@@ -68,8 +60,7 @@ export class Controller {
   readonly #o: ControllerPorts;
   readonly #history: History;
   readonly #choices: Choices;
-  /** Shards on their way to these nodes: they go on, whatever would be better meanwhile. */
-  readonly #moving = new Map<number, Move>();
+  readonly #moves: Moves;
   #wishes: Wish[] = [];
   #state: 'idle' | 'loading' | 'ready' = 'idle';
   #busy = false;
@@ -83,6 +74,7 @@ export class Controller {
     this.#o = ports;
     this.#history = new History(ports.rows, ports.logger);
     this.#choices = new Choices(ports.rows);
+    this.#moves = new Moves(this.#choices);
   }
 
   /** Of each shard, unless it is pinned. A store that splits by itself loses no copies by that: each voter had one. */
@@ -147,7 +139,7 @@ export class Controller {
   tick(now: number): void {
     if (!this.#o.leads()) {
       this.#state = 'idle';
-      this.#moving.clear();
+      this.#moves.forgetAll();
       return;
     }
     const { version } = this.#o.atlas;
@@ -318,7 +310,7 @@ export class Controller {
 
   async #move({ group, nodes, learners, leader }: ShardFacts, to: readonly number[]): Promise<boolean> {
     const wanted = [...new Set(to)].sort((a, b) => a - b);
-    if (await this.#choices.pins.set(group, wanted)) this.#moving.delete(group);
+    if (await this.#choices.pins.set(group, wanted)) this.#moves.forget(group);
     return learners.length === 0 && isSame(nodes, wanted) && (leader === 0 || nodes.includes(leader));
   }
 
@@ -329,42 +321,9 @@ export class Controller {
 
   /** Says what is missing between what should be and what is. @returns whether that is nothing */
   #place(at: number): boolean {
-    const { nodes } = this.#o;
-    let isSo = true;
-    const order = (word: GroupWord): void => {
-      isSo = false;
-      this.#o.order(word);
-    };
-    const shards = this.#o.atlas.shards;
-    for (const { group, nodes: now, learners } of shards) {
-      if (learners.length === 0 && isSame(now, this.#moving.get(group)?.to ?? [])) this.#moving.delete(group);
-    }
-    const known = nodes();
-    const alive = (to: readonly number[]): boolean =>
-      to.every((id) => known.some((node) => node.id === id && node.stays));
-    for (const [group, { to }] of this.#moving) if (!alive(to)) this.#moving.delete(group);
-    const asPlanned = shards.map(({ group, nodes: now, leader }) => {
-      const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
-      return { group, nodes: now, leader, pinned, wantedLeader: this.#choices.leaders.get(group) };
-    });
-    const { placements, leaders } = planPlacement(known, asPlanned, this.replicas);
-    const isFit = (to: readonly number[]): boolean => known.every((node) => node.isFit || !to.includes(node.id));
-    const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
-    const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group)); // others cannot move
-    const isInTime = (group: number, move: Move): boolean =>
-      isLed.has(group) && at - move.since < SLOW_MS && isFit(move.to);
-    for (const [group, to] of placements) {
-      const inTime = [...this.#moving].filter(([other, move]) => isInTime(other, move));
-      const isKnown = isSame(to, this.#moving.get(group)?.to ?? []); // it counts from when it began
-      if (!isKnown && (inTime.length < MOVES_MAX || isUnderWay.has(group))) this.#moving.set(group, { to, since: at });
-    }
-    for (const { group, conf, learners, nodes: now } of shards) {
-      // Learners that nobody has sent there are what is left of a move that was given up.
-      const to = this.#moving.get(group)?.to ?? (learners.length > 0 ? now : undefined);
-      if (to !== undefined) order({ what: 'place', group, nodes: to, conf });
-    }
-    for (const [group, node] of leaders) if (!this.#moving.has(group)) order({ what: 'lead', group, node });
-    return isSo;
+    const orders = this.#moves.next(this.#o.nodes(), this.#o.atlas.shards, this.replicas, at);
+    for (const word of orders) this.#o.order(word);
+    return orders.length === 0;
   }
 
   #infoOf({ group, start, nodes, learners, leader, bytes, origin }: ShardFacts, end: string): ShardInfo {
@@ -385,8 +344,4 @@ function undoes(later: PlacementRequest, earlier: PlacementRequest): boolean {
   if (later.what === 'release') return earlier.what !== 'release';
   if (later.what === 'move') return earlier.what === 'move' && !isSame(earlier.nodes, later.nodes);
   return later.what === 'lead' && earlier.what === 'lead' && earlier.node !== later.node;
-}
-
-function isSame(a: readonly number[], b: readonly number[]): boolean {
-  return a.length === b.length && a.every((node) => b.includes(node));
 }

@@ -2,7 +2,7 @@
 //
 // In:   nodes and shards as they are now. Out: a plan: which shards should be on other nodes, and which should have another leader.
 // Not:  carrying the plan out. No messages, no clock, no chance: the same input gives the same plan, so a new planner can go on with it.
-// May import: ts/base, types of ts/proto.
+// May import: ts/base, ts/proto.
 //
 // planPlacement shows the steps in their order.
 //   holders.ts   the nodes that stay, and how close two of them are    replicas.ts     who may take whose replicas

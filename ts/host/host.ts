@@ -3,7 +3,7 @@
 // In:   frames of peers (NetworkHost), progress of the storage, proposals and reads of the service above (HostService).
 // Out:  records to the log, frames to peers, entries to the state machine; then what became of proposals and reads.
 // Not:  what a command means, clients, sessions (ts/kv). What Raft says (ts/raft): the host does as a Ready tells it.
-// May import: ts/raft, ts/base, ts/proto, ts/storage, ts/transport.
+// May import: ts/cluster, ts/raft, ts/base, ts/proto, ts/storage, ts/transport.
 //
 // host.ts is the event loop of one node: turns, ticks, failure. What it runs, and what that needs: surroundings.ts.
 //   groups.ts     all groups of this node, and which have something to do

@@ -9,7 +9,6 @@ import { u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader } from './table.js';
 
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, turn: 5, message: 6 } as const;
-export const CAUSE = { write: 0, expired: 1 } as const;
 
 const HEADER_BYTES = 24;
 const CLUSTER_DIGITS = 32;

@@ -2,7 +2,7 @@
 //
 // In:   plain values and byte ranges. Out: whole frames, or cursors over a checked body.
 // Not:  sockets, retries, meaning. A decoder answers bad bytes with one EraftError (ERAFT_BAD_REQUEST) and nothing else.
-// May import: ts/base, the types of ts/raft, ./generated (made by `npm run proto`, never edited).
+// May import: ts/base, types and constants of ts/raft, ./generated (made by `npm run proto`, never edited).
 // Start here, then control-frames.ts, command-batch.ts and result-batch.ts. The prose is docs/protocol.md.
 import { putU32, u32At } from './integers.js';
 import { malformed } from './table.js';

@@ -48,8 +48,3 @@ function hostName(header: string): string {
   const bracketed = /^\[([^\]]*)\]/.exec(header);
   return bracketed?.[1] ?? header.replace(/:\d*$/, '').toLowerCase();
 }
-
-/** Whether `host` names this machine alone. */
-export function isLoopback(host: string): boolean {
-  return host === 'localhost' || host === '::1' || /^127\./.test(host);
-}

@@ -8,19 +8,20 @@ import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
+import { SOCKET_PATH } from '../client/endpoints.js';
 import type { KeyValue } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 import { LocalLink } from '../client/local-link.js';
 import type { RedisAddresses, RedisDoor } from '../redis/door.js';
 import type { Tls } from '../tls/tls.js';
+import { isLoopback } from '../transport/address.js';
 import { ConnectionHub } from './connection-hub.js';
 import { socketsPossible } from './descriptors.js';
-import type { Front, FrontHandlers, FrontKind, FrontOptions } from './front.js';
+import type { Front, FrontHandlers, FrontOptions } from './front.js';
 import { cannotListen } from './front-errors.js';
 import { type FrontChoice, openFront } from './fronts.js';
 import type { Held } from './held.js';
 import { HttpApi } from './http-api.js';
-import { isLoopback } from './http-origin.js';
 import { keyValueWriter } from './http-writes.js';
 import { IdempotentWriter } from './idempotent-writer.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from './limits.js';
@@ -31,9 +32,6 @@ import { TrendRecorder } from './trend-recorder.js';
 export type { FrontChoice } from './fronts.js';
 export { SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedReplica } from './served.js';
-
-/** Where WebSocket clients connect. */
-export const SOCKET_PATH = '/v1/ws';
 
 /** Longer than clients take to go to the next leader (`MOVE_MS` in ts/client/cluster-link.ts). */
 const CLIENTS_LEAVE_MS = 300;
@@ -114,10 +112,6 @@ export class Server implements AsyncDisposable {
   /** Where it listens for clients of Redis, if it does. */
   get redisAddress(): string | undefined {
     return this.#redis?.address;
-  }
-
-  get front(): FrontKind {
-    return this.#front.kind;
   }
 
   /** Hands requests to this replica from now on. Once. The replica must outlive the server: close the server first. */

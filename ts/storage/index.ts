@@ -34,30 +34,29 @@ export {
   rotMemory,
 } from './memory-disks.js';
 export { loadScheduler } from './native.js';
+export { attachStorage, openStorage } from './native-storage.js';
 export type { OpeningStore } from './opening-store.js';
 export { checkTuning, STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
 export type { AnnouncedSnapshot, Snapshot, SnapshotStore } from './snapshot-store.js';
 export {
   ANSWER_HEADER_BYTES,
-  FRAME_HEADER_BYTES,
   type GroupPlace,
   type OpenLoan,
+  PART_HEADER_BYTES,
   PEEK,
   RESULT_RECORD_HEADER_BYTES,
   type StateMachine,
 } from './state-machine.js';
-export {
-  attachStorage,
-  type DiskFault,
-  type DurableLog,
-  type GroupBirth,
-  type GroupRecovery,
-  type LogDamage,
-  openStorage,
-  type Progress,
-  type RemovedReplica,
-  type Storage,
-  type StorageDigest,
-  type StorageIdentity,
-  type StorageStats,
+export type {
+  DiskFault,
+  DurableLog,
+  GroupBirth,
+  GroupRecovery,
+  LogDamage,
+  Progress,
+  RemovedReplica,
+  Storage,
+  StorageDigest,
+  StorageIdentity,
+  StorageStats,
 } from './storage.js';

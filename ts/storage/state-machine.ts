@@ -3,7 +3,7 @@ import { type Engine, type EngineLoan, type EnginePlace, eraftError } from './na
 /** Head of one record in what `results` writes: index u64, term u64, batches u32, bytes u32, group u32, zero u32. */
 export const RESULT_RECORD_HEADER_BYTES = 32;
 /** Head of each batch in it, and of each frame of `read`: length u32, tag u32 (zero in results). Padded to 8 behind. */
-export const FRAME_HEADER_BYTES = 8;
+export const PART_HEADER_BYTES = 8;
 /** Head of one answer: length u32, tag u32, status u32, zero u32. Padded to 8 behind. */
 export const ANSWER_HEADER_BYTES = 16;
 

@@ -9,9 +9,9 @@ const MISS: u8 = 4;
 /// If giving way took this long, another thread has had the processor. After a few times it is wanted for other work.
 const DISPLACED: Duration = Duration::from_micros(50);
 const DISPLACEMENTS_MAX: u8 = 3;
-/// Who gives way to a thread that computes is away for a time slice, while who sleeps is woken at once.
+/// If giving way took this long, another thread computes without a pause. Then sleeping is quicker: the system prefers a thread that wakes up.
 const SLICE: Duration = Duration::from_millis(1);
-/// Waits that are slept through after that: twice as many each time, and a little fewer with each wait that is polled for.
+/// After that, so many waits are not polled for. The number doubles each time it happens, and decays while polling goes well.
 const PAUSE_MIN: f32 = 8.0;
 const PAUSE_MAX: f32 = 4_096.0;
 const PAUSE_DECAY: f32 = 0.98;

@@ -1,0 +1,83 @@
+// From a plan to orders: few shards move at a time, and a move that has begun is seen through.
+import type { GroupWord, ShardFacts } from '../proto/group-words.js';
+import type { Choices } from './choices.js';
+import { type PlanNode, planPlacement } from './plan.js';
+
+/** Shards that move at the same time. */
+const MOVES_MAX = 2;
+/** A move that takes longer, as one to a full disk does, holds up no others. */
+const SLOW_MS = 600_000;
+
+interface Move {
+  readonly to: readonly number[];
+  readonly since: number;
+}
+
+export class Moves {
+  readonly #choices: Choices;
+  /** Shards on their way to these nodes: they go on, whatever would be better meanwhile. */
+  readonly #moving = new Map<number, Move>();
+
+  constructor(choices: Choices) {
+    this.#choices = choices;
+  }
+
+  forget(group: number): void {
+    this.#moving.delete(group);
+  }
+
+  forgetAll(): void {
+    this.#moving.clear();
+  }
+
+  /** What the leaders of shards are to be told now. Nothing: all is as it should be. */
+  next(nodes: readonly PlanNode[], shards: readonly ShardFacts[], replicas: number, at: number): GroupWord[] {
+    this.#end(nodes, shards);
+    const asPlanned = shards.map(({ group, nodes: now, leader }) => {
+      const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
+      return { group, nodes: now, leader, pinned, wantedLeader: this.#choices.leaders.get(group) };
+    });
+    const { placements, leaders } = planPlacement(nodes, asPlanned, replicas);
+    this.#begin(placements, nodes, shards, at);
+    const orders: GroupWord[] = [];
+    for (const { group, conf, learners, nodes: now } of shards) {
+      // Learners that nobody has sent there are what is left of a move that was given up.
+      const to = this.#moving.get(group)?.to ?? (learners.length > 0 ? now : undefined);
+      if (to !== undefined) orders.push({ what: 'place', group, nodes: to, conf });
+    }
+    for (const [group, node] of leaders) if (!this.#moving.has(group)) orders.push({ what: 'lead', group, node });
+    return orders;
+  }
+
+  /** Those that have arrived, and those to a node that does not stay. */
+  #end(nodes: readonly PlanNode[], shards: readonly ShardFacts[]): void {
+    for (const { group, nodes: now, learners } of shards) {
+      if (learners.length === 0 && isSame(now, this.#moving.get(group)?.to ?? [])) this.#moving.delete(group);
+    }
+    const stays = (id: number): boolean => nodes.some((node) => node.id === id && node.stays);
+    for (const [group, { to }] of this.#moving) if (!to.every(stays)) this.#moving.delete(group);
+  }
+
+  #begin(
+    placements: Iterable<readonly [number, readonly number[]]>,
+    nodes: readonly PlanNode[],
+    shards: readonly ShardFacts[],
+    at: number,
+  ): void {
+    const isFit = (to: readonly number[]): boolean => nodes.every((node) => node.isFit || !to.includes(node.id));
+    const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
+    const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group)); // others cannot move
+    const isInTime = (group: number, move: Move): boolean =>
+      isLed.has(group) && at - move.since < SLOW_MS && isFit(move.to);
+    for (const [group, to] of placements) {
+      const inTime = [...this.#moving].filter(([other, move]) => isInTime(other, move));
+      const isKnown = isSame(to, this.#moving.get(group)?.to ?? []); // it counts from when it began
+      if (!isKnown && (inTime.length < MOVES_MAX || isUnderWay.has(group))) this.#moving.set(group, { to, since: at });
+    }
+  }
+}
+
+/** The same nodes, in whatever order. */
+export function isSame(a: readonly number[], b: readonly number[]): boolean {
+  return a.length === b.length && a.every((node) => b.includes(node));
+}
