@@ -16,16 +16,7 @@ import { onAbort } from './abort.js';
 import { aborted } from './call.js';
 import { askHistory, type HistoryParts, isHistoryLost, mayPass, pause, type Told, tell } from './history.js';
 import type { Held, LockOptions } from './key-value.js';
-import {
-  command,
-  demandInteger,
-  demandNames,
-  demandOptions,
-  flagOf,
-  signalOf,
-  TIMEOUT_MS_MAX,
-  timeoutOf,
-} from './options.js';
+import { command, demandInteger, demandNames, flagOf, signalOf, TIMEOUT_MS_MAX, timeoutOf } from './options.js';
 import { rangeOf } from './range.js';
 import { shown } from './shown.js';
 
@@ -43,7 +34,6 @@ const TURNS = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0
 
 export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}): Promise<Held> {
   demandBytes(name, 'name');
-  demandOptions(o);
   demandNames('lock', o, NAMES);
   const { ttlMs = TTL_MS.default, value = '' } = o;
   demandInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);

@@ -9,6 +9,24 @@ export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
 const LIKE_TTL: ReadonlySet<string> = new Set(
   'ttlMs ttlms ttlMS ttl TTL ttlSeconds ex EX px PX expire expires expiresIn expiry maxAge'.split(' '),
 );
+const CALL_NAMES = ['signal', 'timeoutMs'];
+export const READ_NAMES = ['consistency', 'minRevision', ...CALL_NAMES];
+const WRITE_NAMES = {
+  put: ['ttlMs', 'previous', ...CALL_NAMES],
+  delete: ['previous', ...CALL_NAMES],
+  append: CALL_NAMES,
+  increment: ['ttlMs', ...CALL_NAMES],
+  touch: CALL_NAMES,
+  compareAndSwap: ['ttlMs', ...CALL_NAMES],
+  transact: ['when', ...CALL_NAMES],
+};
+/** The first one says what an operation is. */
+const OPERATION_NAMES = [
+  ['put', 'value', 'ttlMs'],
+  ['append', 'value'],
+  ['delete'],
+  ['increment', 'by', 'ttlMs'],
+] as const;
 const NOTHING = new Uint8Array(0);
 
 /** @throws TypeError */
@@ -16,27 +34,34 @@ export function demandOptions(o: unknown): asserts o is object | undefined {
   if (o !== undefined && (typeof o !== 'object' || o === null)) throw new TypeError('options must be an object');
 }
 
-/** For calls in which a misspelt option would go unnoticed. @throws TypeError */
-export function demandNames(call: string, o: object, names: readonly string[]): void {
-  const other = Object.keys(o).find((name) => !names.includes(name));
-  if (other !== undefined)
-    throw new TypeError(`${call} has no option ${JSON.stringify(other)}; it has ${names.join(', ')}`);
+/** An option that nobody reads may be the condition of a write, or the filter of a scan. @throws TypeError */
+export function demandNames(call: string, o: object | undefined, names: readonly string[]): void {
+  demandOptions(o);
+  for (const name in o) {
+    if (names.includes(name)) continue;
+    throw new TypeError(`${call} has no option ${JSON.stringify(name)}; it has ${names.join(', ')}`);
+  }
+}
+
+/** @throws TypeError */
+export function demandWrite(call: keyof typeof WRITE_NAMES, o: object | undefined): void {
+  noTtl(o, WRITE_NAMES[call]);
+  demandNames(call, o, WRITE_NAMES[call]);
 }
 
 /** A key that was meant to expire and does not would go unnoticed for long. @throws TypeError */
-export function noTtl(o: object | undefined): 0 {
+function noTtl(o: object | undefined, known: readonly string[]): void {
   for (const name in o) {
-    if (!LIKE_TTL.has(name) || Reflect.get(o, name) === undefined) continue;
+    if (!LIKE_TTL.has(name) || known.includes(name) || Reflect.get(o, name) === undefined) continue;
     throw new TypeError(
       `there is no option ${name} here: keys expire by ttlMs, in milliseconds, of put, increment and compareAndSwap`,
     );
   }
-  return 0;
 }
 
 /** 0: none. @throws TypeError, RangeError */
 export function ttlOf(o: Expiring | undefined): number {
-  if (o?.ttlMs === undefined) return noTtl(o);
+  if (o?.ttlMs === undefined) return 0;
   demandInteger(o.ttlMs, 'ttlMs', 1);
   return o.ttlMs;
 }
@@ -119,10 +144,12 @@ export function conditionCommand(when: Condition): Command {
 /** @throws TypeError, RangeError */
 export function operationCommand(operation: Operation): Command {
   if (typeof operation !== 'object' || operation === null) throw new TypeError('an operation must be an object');
-  const kinds = ['put', 'append', 'delete', 'increment'].filter((name) => Object.hasOwn(operation, name));
-  if (kinds.length !== 1) throw new TypeError('an operation has one of put, append, delete and increment');
+  const [names, other] = OPERATION_NAMES.filter(([kind]) => Object.hasOwn(operation, kind));
+  if (names === undefined || other !== undefined)
+    throw new TypeError('an operation has one of put, append, delete and increment');
+  noTtl(operation, names);
+  demandNames(`the operation ${names[0]}`, operation, names);
   if ('put' in operation) return withValue(COMMAND.put, operation.put, operation.value, ttlOf(operation));
-  if (!('increment' in operation)) noTtl(operation);
   if ('append' in operation) return withValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     demandBytes(operation.delete, 'key');

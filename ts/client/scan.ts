@@ -14,8 +14,8 @@ import { type Channel, deafTo } from './channel.js';
 import type { Codec } from './codec.js';
 import { OpenCut } from './cut.js';
 import type { Entry, ScanOptions } from './key-value.js';
-import { demandInteger, demandOptions, flagOf, readModeOf, signalOf, timeoutOf } from './options.js';
-import { EMPTY_RANGE, partIn, type Range, rangeBeyond, rangeBeyondShard, rangeOf } from './range.js';
+import { demandInteger, demandNames, flagOf, READ_NAMES, readModeOf, signalOf, timeoutOf } from './options.js';
+import { BOUNDS, EMPTY_RANGE, partIn, type Range, rangeBeyond, rangeBeyondShard, rangeOf } from './range.js';
 import type { Shard, Shards } from './shards.js';
 import { type SingleRequests, snapshotLost } from './single-request.js';
 
@@ -57,8 +57,10 @@ interface Page<K, V> {
   readonly lastKey: Uint8Array | undefined;
 }
 
+const NAMES = [...BOUNDS, 'reverse', 'limit', 'pageBytes', 'keysOnly', 'snapshot', ...READ_NAMES];
+
 function planOf(o: ScanOptions | undefined, timeoutMs: number): Plan {
-  demandOptions(o);
+  demandNames('scan', o, NAMES);
   if (o?.limit !== undefined) demandInteger(o.limit, 'limit', 0);
   const pageBytes = o?.pageBytes ?? PAGE_BYTES_DEFAULT;
   demandInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);

@@ -18,7 +18,7 @@ import {
 import { change } from './cluster.js';
 import { asker, type CopyParts } from './copies.js';
 import type { CallOptions } from './key-value.js';
-import { demandNames, demandOptions } from './options.js';
+import { demandNames } from './options.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../proto/users.js';
 
@@ -72,7 +72,6 @@ export class LinkedUsers implements Users {
   }
 
   async issue(name: string, o: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
-    demandOptions(o);
     demandNames('issue', o, ['ttlMs', 'retireMs', 'signal', 'timeoutMs']);
     const token = `eraft_${randomBytes(32).toString('base64url')}`;
     const hash = hashOfToken(token);

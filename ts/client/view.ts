@@ -37,11 +37,13 @@ import { lock } from './lock.js';
 import {
   conditionCommand,
   demandInteger,
+  demandNames,
   demandOptions,
+  demandWrite,
   flagOf,
   incrementCommand,
-  noTtl,
   operationCommand,
+  READ_NAMES,
   type ReadMode,
   readModeOf,
   signalOf,
@@ -151,6 +153,7 @@ export class View<K, V> implements KeyValue<K, V> {
     given: readonly unknown[],
     o: ReadOptions | undefined,
   ): void {
+    demandNames('a read', o, READ_NAMES);
     const signal = this.#signalOf(o);
     const mode = readModeOf(o);
     const deadline = this.#deadlineOf(o);
@@ -175,6 +178,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return this.#call('put', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(value, 'value');
+      demandWrite('put', o);
       this.#replace(resolve, reject, COMMAND.put, key, value, ttlOf(o), o);
     });
   }
@@ -182,6 +186,7 @@ export class View<K, V> implements KeyValue<K, V> {
   delete(key: Bytes, o?: WriteOptions): Promise<Written<Entry<K, V>>> {
     return this.#call('delete', key, (resolve, reject) => {
       demandBytes(key, 'key');
+      demandWrite('delete', o);
       this.#replace(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, o);
     });
   }
@@ -190,14 +195,17 @@ export class View<K, V> implements KeyValue<K, V> {
     return this.#call('append', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(suffix, 'suffix');
-      this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, noTtl(o))], o);
+      demandWrite('append', o);
+      this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, 0)], o);
     });
   }
 
   increment(key: Bytes, by = 1, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }> {
     return this.#call('increment', key, (resolve, reject) => {
       demandBytes(key, 'key');
+      if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       demandInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
+      demandWrite('increment', o);
       this.#write(resolve, reject, INCREMENT, NO_KEYS, [incrementCommand(key, by, ttlOf(o))], o);
     });
   }
@@ -206,6 +214,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return this.#call('touch', key, (resolve, reject) => {
       demandBytes(key, 'key');
       if (ttlMs !== null) demandInteger(ttlMs, 'ttlMs', 1);
+      demandWrite('touch', o);
       this.#write(resolve, reject, TOUCH, NO_KEYS, [commandOf(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], o);
     });
   }
@@ -227,6 +236,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       demandBytes(value, 'value');
+      demandWrite('compareAndSwap', o);
       const put = commandOf(COMMAND.put, 0, condition.key, value, ttlOf(o));
       const keys = [this.#codec.keyOf(condition.key)];
       this.#write(resolve, reject, TRANSACT, keys, [transactCommand(2), condition, put], o);
@@ -239,8 +249,7 @@ export class View<K, V> implements KeyValue<K, V> {
   ): Promise<Decision<Entry<K, V>>> {
     return this.#call('transact', undefined, (resolve, reject) => {
       if (!Array.isArray(ops)) throw new TypeError('operations must be an array');
-      demandOptions(o);
-      noTtl(o);
+      demandWrite('transact', o);
       if (o?.when !== undefined && !Array.isArray(o.when)) throw new TypeError('when must be an array of conditions');
       const conditions = (o?.when ?? []).map(conditionCommand);
       const parts = [...conditions, ...ops.map(operationCommand)];

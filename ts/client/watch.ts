@@ -8,7 +8,7 @@ import { decodeCursor, encodeCursor, firstKeyOf, type Trail } from './cursor.js'
 import { beginTrails, demandHistory, follow } from './following.js';
 import { type HistoryParts, isHistoryLost, mayPass, type RawChange } from './history.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from './key-value.js';
-import { demandNames, demandOptions, flagOf, signalOf, timeoutOf } from './options.js';
+import { demandNames, flagOf, signalOf, timeoutOf } from './options.js';
 import { BOUNDS, type Range, rangeOf } from './range.js';
 import { keyEmpty } from './write-intake.js';
 
@@ -43,7 +43,6 @@ export function watchOf<K, V>(parts: HistoryParts, codec: Codec<K, V>, o: WatchO
 }
 
 async function begin(parts: HistoryParts, o: WatchOptions = {}): Promise<Begun> {
-  demandOptions(o);
   demandNames('watch', o, NAMES);
   const timeoutMs = timeoutOf(o.timeoutMs, parts.timeoutMs);
   const plan = {

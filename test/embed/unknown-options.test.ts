@@ -1,0 +1,32 @@
+// An option that is not known is refused: ignored, it would let a write happen without its condition.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Store } from '../../ts/index.js';
+import { TEST_MS, withFolder } from './folder.js';
+
+test('no call takes an option that it does not know', { timeout: TEST_MS }, () =>
+  withFolder(async (dir) => {
+    await using store = await Store.open({ dir });
+    const kv = store.as('utf8', 'utf8');
+    await kv.put('seat', '1');
+    const o = { NX: true } as never;
+    const calls = [
+      () => kv.put('seat', '2', o),
+      () => kv.delete('seat', o),
+      () => kv.append('seat', '2', o),
+      () => kv.increment('seat', 1, o),
+      () => kv.touch('seat', 1, o),
+      () => kv.compareAndSwap({ key: 'seat', exists: true }, '2', o),
+      () => kv.transact([{ put: 'seat', value: '2' }], o),
+      () => kv.get('seat', o),
+      () => kv.getMany(['seat'], o),
+      async () => await kv.scan(o)[Symbol.asyncIterator]().next(),
+    ];
+    for (const call of calls) await assert.rejects(call, { name: 'TypeError', message: /has no option "NX"; it has / });
+    await assert.rejects(kv.transact([{ put: 'seat', value: '2', NX: true } as never]), /has no option "NX"/);
+    await assert.rejects(kv.put('seat', '2', { EX: 1 } as never), /keys expire by ttlMs/);
+    await assert.rejects(kv.put('seat', '2', 'NX' as never), /options must be an object/);
+    await assert.rejects(kv.increment('seat', { ttlMs: 1 } as never), /write increment\(key, 1, options\)/);
+    assert.equal(await kv.get('seat'), '1');
+  }),
+);
