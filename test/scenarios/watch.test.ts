@@ -132,6 +132,34 @@ test('a key expires on time while nobody writes, after a split and under another
   await store.until(() => heard.includes('z gone'), 'its end', 15_000);
 });
 
+for (const splits of ['', 'm']) {
+  test(`keys get no time back when leadership is handed over, ${splits === '' ? 'with one shard' : 'of a shard'}`, async () => {
+    await using store = await ShardedStore.open({ seed: 8, nodes: 3, splits });
+    await store.wait(store.text.put('z', '', { ttlMs: 12_000 }));
+    for (let round = 0; round < 4; round++) {
+      await store.pass(4_000);
+      const { id, leader } = (await store.query()).shards.at(-1) ?? assert.fail();
+      await store.wait(store.cluster.lead(((leader ?? 0) % 3) + 1, { shard: splits === '' ? undefined : id }));
+    }
+    assert.equal(await store.wait(store.text.has('z')), false);
+  });
+}
+
+test('a watch goes on while the disk of any one node stands still', async () => {
+  await using store = await ShardedStore.open({ seed: 9, nodes: 3 });
+  const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
+  await store.until(() => heard.includes('ready'), 'the beginning');
+  for (const id of store.sim.ids) {
+    store.sim.process(id).stalled = true;
+    for (const value of [`${id}a`, `${id}b`]) {
+      await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value))));
+      await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 8_000);
+    }
+    store.sim.process(id).stalled = false;
+    await store.pass(2_000);
+  }
+});
+
 test('a watch leaves a node that is cut off from the others', async () => {
   await using store = await ShardedStore.open({ seed: 7, nodes: 3 });
   const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));

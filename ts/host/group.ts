@@ -37,6 +37,8 @@ export interface GroupListener<W> {
   wantsResults(from: number, to: number): boolean;
   /** In each turn of the group, when the state machine has been given what is due. */
   onApplied(): void;
+  /** What is proposed now still gets into the log of this leader. */
+  beforeHandOver(): void;
 }
 
 /** Commands of so many bytes make a record that is worth its write, whatever the disk does. */
@@ -149,6 +151,12 @@ export class Group<W> implements AppendSource {
   onCommands(): void {
     if (this.gathers) this.#options.join();
     else this.#options.wake();
+  }
+
+  /** False: that replica cannot take over now. */
+  handOverTo(id: ReplicaId): boolean {
+    if (this.node.successor === 0) this.#listener?.beforeHandOver();
+    return this.node.handOverTo(id);
   }
 
   get isOnHold(): boolean {

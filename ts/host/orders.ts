@@ -46,7 +46,7 @@ export class Orders<W> {
     let isInDate = true;
     if (word.what === 'split') isInDate = !this.#isTaken(word.id) && this.#endsAt(word);
     if (word.what === 'split' && isInDate) group.split(Buffer.from(word.key, 'latin1'), word.id, word.origin);
-    else if (word.what === 'lead') group.node.handOverTo(replicaAt(group.conf, word.node));
+    else if (word.what === 'lead') group.handOverTo(replicaAt(group.conf, word.node));
     else if (word.what === 'place') isInDate = this.#place(hosted, word);
     else if (word.what === 'lost') this.#drop(hosted, word.replica);
     group.wake();

@@ -1,6 +1,7 @@
 import type { Timer } from '../base/clock.js';
 import { EraftError, errorCodeOf } from '../base/errors.js';
 import { KiB, LIMITS } from '../base/limits.js';
+import { isUnfit } from '../host/disk-health.js';
 import type { Group } from '../host/group.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../proto/change-frames.js';
 import { COMMAND, FIRST_KEY, loneCommandFrame } from '../proto/command-batch.js';
@@ -55,6 +56,12 @@ export class ChangeFeed {
     this.#group = group;
     this.#serving = serving;
     this.#gauge = gauge;
+  }
+
+  /** Its disk is full or stalled: it applies nothing more, while its leader goes on. */
+  get isStuck(): boolean {
+    const { health, role, leader } = this.#group.node;
+    return isUnfit(health) && role !== 'leader' && leader !== 0;
   }
 
   /** @throws EraftError when it is refused */
@@ -171,10 +178,11 @@ export class ChangeFeed {
     });
   }
 
-  /** A replica that stays without a leader may be cut off, while others go on: its silence must not pass for that of the shard. */
+  /** A replica that stays without a leader may be cut off, while others go on: its silence must not pass for that of the shard. Nor must that of a stuck one. */
   #sendAway(): void {
     const isLed = this.#group.node.leader !== 0;
-    for (const { pending } of isLed || this.#wasLed ? [] : this.#watchers.all) this.#context.notLeader(pending);
+    const isSilent = this.isStuck || !(isLed || this.#wasLed);
+    if (isSilent) for (const { pending } of this.#watchers.all) this.#context.notLeader(pending);
     this.#wasLed = isLed;
   }
 

@@ -72,6 +72,11 @@ export class Expiry {
     return this.#dueAt !== NEVER && this.#group.isCurrent;
   }
 
+  /** Writes the time: the next leader counts on from the last record. */
+  keepTime(): void {
+    if (this.isCounting) this.#context.ask(timeFrame(this.#group.id), { alive: true, reply: () => undefined });
+  }
+
   stop(): void {
     this.#timer?.cancel();
     this.#timerAt = NEVER;

@@ -310,7 +310,7 @@ export class Router {
     else this.#toLeader(frame, pending, shard, take);
   }
 
-  /** Any replica of the group serves it. A cursor of another cluster may name one that nobody has. */
+  /** Any replica of the group serves it whose disk works. A cursor of another cluster may name one that nobody has. */
   #onWatch(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
     const { cluster } = this.#parts.host.membership;
@@ -321,6 +321,7 @@ export class Router {
         'the cursor is of another cluster, or from before a restore: watch anew',
       );
     if (shard === undefined) this.#toOthers(frame, pending);
+    else if (shard.feed.isStuck) this.#toLeader(frame, pending, shard, () => shard.feed.take(request, pending));
     else shard.feed.take(request, pending);
   }
 

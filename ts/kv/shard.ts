@@ -68,6 +68,10 @@ export class Shard implements GroupListener<Pending> {
     this.#feed?.onApplied();
   }
 
+  beforeHandOver(): void {
+    this.expiry.keepTime();
+  }
+
   onProposed(index: number, term: number, record: Gathered<Pending>): void {
     this.writes.onProposed(index, term, record);
     this.loans.onProposed(index, record.waiters);

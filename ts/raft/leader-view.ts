@@ -145,4 +145,9 @@ export abstract class LeaderView extends LogMarks {
   snapshotFailed(id: ReplicaId): void {
     this.leadership?.snapshotFailed(id);
   }
+
+  /** Its own. */
+  get health(): Health {
+    return this.candidacy.health;
+  }
 }
