@@ -239,6 +239,7 @@ export class Controller {
     if (request.what === 'move') return await this.#move(shard, request.nodes);
     if (request.what === 'lead') return await this.#lead(shard, request.node);
     await this.#choices.release(request.shard);
+    if (shard.learners.length > 0) this.#moves.forget(request.shard); // it may be on its way to a node that is dead
     return true;
   }
 

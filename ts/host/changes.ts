@@ -12,6 +12,11 @@ export type Placing =
   | { readonly what: 'place'; readonly nodes: readonly number[] }
   | { readonly what: 'drop'; readonly replica: ReplicaId };
 
+/** `isUsed`: does a shard live on that node? */
+type Joining = Extract<Change, { what: 'join' }> & { readonly isUsed: (node: number) => boolean };
+
+type Wanted = Exclude<Change, { what: 'join' }> | Joining | Placing;
+
 /** What a leader knows of a member. */
 export interface MemberView {
   /** True of the leader itself. */
@@ -25,7 +30,7 @@ export interface MemberView {
  *
  * @throws EraftError ERAFT_BAD_REQUEST: nobody can do that; ERAFT_VERSION: not with that version of eraft; ERAFT_UNAVAILABLE: not now
  */
-export function changed(conf: GroupConf, change: Change | Placing, view: MemberView): GroupConf | null {
+export function changed(conf: GroupConf, change: Wanted, view: MemberView): GroupConf | null {
   switch (change.what) {
     case 'join':
       return joined(conf, change, view);
@@ -50,7 +55,7 @@ type Done = (outcome: EraftError | GroupConf) => void;
 const WISHES_MAX = 64;
 
 interface Wish {
-  readonly change: Change | Placing;
+  readonly change: Wanted;
   readonly isWanted: () => boolean;
   readonly done: Done;
   /** It is only to be judged. */
@@ -71,12 +76,12 @@ export class Changes {
    * @param isWanted - false: whoever asked has gone, and it is forgotten unless it has begun
    * @param isReady - asked at the moment when it would begin
    */
-  ask(change: Change | Placing, isWanted: () => boolean, done: Done, isReady = (): boolean => true): void {
+  ask(change: Wanted, isWanted: () => boolean, done: Done, isReady = (): boolean => true): void {
     this.#add({ change, isWanted, done, isReady, isTrial: false });
   }
 
-  /** As `ask`, but nothing is changed: is done when it is known whether that would be refused. `done` may not ask at once. */
-  judge(change: Change, isWanted: () => boolean, done: Done): void {
+  /** As `ask`, but nothing is changed: is done when it is known whether that would be refused, and a majority is there for it. `done` may not ask at once. */
+  judge(change: Wanted, isWanted: () => boolean, done: Done): void {
     this.#add({ change, isWanted, done, isTrial: true });
   }
 
@@ -108,7 +113,7 @@ export class Changes {
     this.#wishes = this.#wishes.filter((wish) => {
       if (next !== null) return true;
       if (!wish.isWanted()) return false;
-      const found = attempt(conf, wish, view);
+      const found = attempt(conf, wish, view, mayBegin);
       if (found !== null && found !== conf && mayBegin(found) && wish.isReady?.() !== false) next = found;
       return found !== conf;
     });
@@ -137,7 +142,7 @@ export class Changes {
   }
 }
 
-function isSettled(conf: GroupConf, change: Change | Placing, view: MemberView): boolean {
+function isSettled(conf: GroupConf, change: Wanted, view: MemberView): boolean {
   try {
     return changed(conf, change, view) === conf;
   } catch (error) {
@@ -147,9 +152,15 @@ function isSettled(conf: GroupConf, change: Change | Placing, view: MemberView):
 }
 
 /** `conf` itself: it is settled. */
-function attempt(conf: GroupConf, { change, done, isTrial }: Wish, view: MemberView): GroupConf | null {
+function attempt(
+  conf: GroupConf,
+  { change, done, isTrial }: Wish,
+  view: MemberView,
+  mayBegin: (wanted: GroupConf) => boolean,
+): GroupConf | null {
   try {
     const wanted = changed(conf, change, view);
+    if (isTrial && wanted !== null && wanted !== conf && !mayBegin(wanted)) return null;
     const found = isTrial ? conf : wanted;
     if (found === conf) done(conf);
     return found;
@@ -206,7 +217,7 @@ function dropped(conf: GroupConf, replica: ReplicaId): GroupConf {
   throw new EraftError('ERAFT_BAD_REQUEST', `the replica on node ${nodeOf(replica)} is the only one that votes`);
 }
 
-function joined(conf: GroupConf, newcomer: Change & { what: 'join' }, view: MemberView): GroupConf {
+function joined(conf: GroupConf, newcomer: Joining, view: MemberView): GroupConf {
   const { uid, address, again = false } = newcomer;
   const members = [...conf.members];
   if (members.some(([id, member]) => member.uid === uid && id === (newcomer.id ?? id))) return conf;
@@ -218,8 +229,10 @@ function joined(conf: GroupConf, newcomer: Change & { what: 'join' }, view: Memb
     const why = `replica ${unmet[0]} of this cluster has never run: start it first, or remove it (eraft node remove ${unmet[0]})`;
     throw new EraftError('ERAFT_UNAVAILABLE', `nobody can join yet: ${why}`);
   }
-  // Who asked from there before, and was never seen since, has lost what it was told.
-  const kept = members.filter(([id, m]) => m.address !== address || m.role !== ROLE.learner || view.isConnected(id));
+  // A learner from the same address has lost its disk, or it is not mounted. With shards it stays: it may come back with the only copies.
+  const givesWay = (id: ReplicaId, member: Member): boolean =>
+    member.address === address && member.role === ROLE.learner && !view.isConnected(id) && !newcomer.isUsed(id);
+  const kept = members.filter(([id, member]) => !givesWay(id, member));
   if (kept.length >= MEMBERS_MAX)
     throw new EraftError('ERAFT_BAD_REQUEST', `this cluster has ${kept.length} members already: remove one first`);
   const id = Math.max(conf.nextId, ...members.map(([member]) => member + 1));

@@ -67,12 +67,14 @@ export class MemberDesk {
       else this.#reply(pending, outcome);
     };
     const change = (): void => {
+      const isUsed = (node: number): boolean => this.#placement.isUsed(node);
+      const wanted = request.what === 'join' ? { ...request, isUsed } : request;
       // It may wait long for a newcomer. A first split meanwhile puts shards on the node that was found empty.
-      host.changes.ask(request, isWanted, done, () => !this.#takesAway(request) || !this.#placement.isUsed(request.id));
+      host.changes.ask(wanted, isWanted, done, () => !this.#takesAway(request) || !isUsed(request.id));
       host.group.wake();
     };
     if (this.#takesAway(request)) {
-      // What is refused must not empty a node before.
+      // What is refused, or lacks a majority, must not empty a node before.
       host.changes.judge(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) done(outcome);
         else this.#context.clock.endOfTurn(() => this.#empty(request.id, isWanted, pending, change));
@@ -125,7 +127,7 @@ export class MemberDesk {
     const { host } = this.#context;
     if (host.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError('ERAFT_BAD_REQUEST', `replica ${id} cannot lead: it is no voter of this cluster`);
-    if (!host.group.node.handOverTo(id))
+    if (!host.group.handOverTo(id))
       throw new EraftError('ERAFT_UNAVAILABLE', `replica ${id} cannot take over now: it is away, or lags behind`);
     host.group.wake();
   }
