@@ -97,6 +97,12 @@ test('a damaged backup is refused, and leaves the folder untouched', async () =>
   rmSync(cut);
 });
 
+test('restore takes the variables that serve takes, and no pipe', async () => {
+  const env = { ERAFT_DATA_DIR: join(folder, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
+  assert.match((await eraft(['restore', '-'], { env })).stderr, /cannot restore from a pipe/);
+  assert.match((await eraft(['restore', file], { env })).stdout, /by-variables for replica 2 .* the other replicas/);
+});
+
 test('restored as a store alone: everything is there, and revisions go on', async () => {
   const dir = join(folder, 'alone');
   const ran = await eraft(['restore', file, '--dir', dir]);

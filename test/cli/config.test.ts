@@ -68,7 +68,9 @@ test('an unknown key of the file is refused with the nearest one', () => {
 
 test('a file that is missing or malformed is refused', () => {
   assert.match(refused(() => load({}, {}, join(folder, 'none.toml'))).message, /cannot read/);
-  assert.match(refused(() => load({}, {}, file('c.toml', 'a = = 1'))).message, /not valid TOML/);
+  assert.match(refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message, /not valid TOML in line 2/);
+  assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
+  assert.throws(() => serveConfig(load({ cacheBytes: '1000000GiB' })), /cacheBytes .* this machine's memory/);
   assert.match(refused(() => load({}, {}, file('c.json', '{'))).message, /not valid JSON/);
   assert.match(refused(() => load({}, {}, file('d.json', '[1]'))).message, /holds no options/);
 });

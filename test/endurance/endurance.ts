@@ -44,6 +44,7 @@ export async function endure(plan: Plan): Promise<Sample[]> {
       samples.push(...(await live(plan, site, users, clients)));
     } catch (error) {
       for (const { id, server } of site.machines) plan.tell(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
+      plan.tell(JSON.stringify(await clients[0]?.status({ timeoutMs: 5_000 }).catch(String)));
       throw error;
     } finally {
       users.failed.catch(() => undefined);

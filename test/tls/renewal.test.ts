@@ -52,6 +52,7 @@ describe('renewal', { concurrency: true }, () => {
       [{ key: '' }, /not a whole private key/],
       [{ ca: '' }, /not a whole certificate/],
       [{ ca: BOTH.slice(0, -100) }, /not a whole certificate/],
+      [{ ca: next.ca.trimEnd() + THEIRS.cert }, /lacks a line break between two certificates/],
       [{ ca: THEIRS.cert }, /not signed by a trusted/],
       [await ofNode(1, EXPIRED), /has expired/],
       [await ofNode(2), /is that of node 2/],

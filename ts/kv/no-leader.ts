@@ -38,7 +38,8 @@ export function whyNoLeader(
   if (host.membership.standing === 'blank' && away.length > 0) {
     return `there is no leader yet: a new cluster begins when all its replicas run, but this one cannot reach ${missing}`;
   }
-  return 'there is no leader yet: the replicas are choosing one';
+  if (away.length === 0) return 'there is no leader yet: the replicas are choosing one';
+  return `there is no leader here: the replicas are choosing one, or it is out of reach. This one cannot reach ${missing}`;
 }
 
 /** The same of a shard that has no replica here, by what other nodes have told. */

@@ -14,7 +14,8 @@ type Head = Pick<FrontRequest, 'header'>;
 export function forbidden(request: Head, loopback: boolean, advertised: () => string): string | undefined {
   const origin = request.header('origin');
   if (origin !== '' && !isOwnPage(request, origin, advertised)) {
-    const advice = 'open the page of this node by its IP address, by the name that it advertises, or over HTTPS';
+    const advice =
+      'open the page of this node by its IP address, by the name that it advertises, or over HTTPS. A proxy must pass on the header Host, with its port';
     return `requests from other web pages are refused (Origin: ${origin.slice(0, 100)}): ${advice}`;
   }
   // Images, scripts and frames name no origin. A link may be followed: the other page learns nothing by that.

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { totalmem } from 'node:os';
 import { resolve } from 'node:path';
 import { inspect } from 'node:util';
 import { EraftError } from '../base/errors.js';
@@ -73,6 +74,7 @@ export function checkTuning(given: Optional<StorageTuning>): void {
       Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= most;
     if (name === 'pollMicros' && !isWhole(POLL_MICROS_MAX)) refuse(`a whole number from 0 to ${POLL_MICROS_MAX}`);
     if (typeof byDefault === 'number' && !isWhole(Number.MAX_SAFE_INTEGER)) refuse('a whole number of at least 0');
+    if (name === 'cacheBytes' && !isWhole(totalmem())) refuse(`no more than this machine's memory, ${totalmem()}`);
     if (typeof value !== typeof byDefault) refuse(`a ${typeof byDefault}`);
   }
 }

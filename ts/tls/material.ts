@@ -26,6 +26,8 @@ export interface Material {
 
 const FILE_BYTES_MAX = 4 * MiB;
 const CHAIN_MAX = 10;
+/** As `cat` makes it of a file without a last line break. OpenSSL then finds neither of the two. */
+const GLUED = /-----END CERTIFICATE-----[ \t]*-----BEGIN/;
 const WORDS = { ca: 'the authority', cert: 'the certificate', key: 'the key' } as const;
 const FILE_ERRORS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such file',
@@ -63,7 +65,10 @@ export function materialOf(options: ClientTlsOptions, texts: Texts, node: number
       throw unusable(options, part, fault);
     }
   };
-  const read = (part: Part) => attempt(part, 'is not a whole certificate in PEM', () => certificatesIn(texts[part]));
+  const read = (part: Part): X509Certificate[] => {
+    if (GLUED.test(texts[part] ?? '')) throw unusable(options, part, 'lacks a line break between two certificates');
+    return attempt(part, 'is not a whole certificate in PEM', () => certificatesIn(texts[part]));
+  };
   const [authorities, [own, ...intermediates]] = [read('ca'), read('cert')];
   const chain = own === undefined ? [] : chainOf(own, intermediates, authorities);
   if (own !== undefined) {

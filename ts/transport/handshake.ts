@@ -49,7 +49,7 @@ export function judgeHello(own: OwnView, theirs: PeerHello, dialled: ReplicaId |
     return no(
       'ERAFT_CONFIG',
       why,
-      `replica ${own.replica} runs there now. If it is to take the place of replica ${theirs.to}: eraft node replace ${theirs.to} ${own.replica}`,
+      `replica ${own.replica} runs there now. If addresses have changed, give all replicas the new ones (--peers). Only if replica ${theirs.to} is lost for good: eraft node replace ${theirs.to} ${own.replica}`,
     );
   }
   return judgeUids(own, theirs) ?? judgeVersion(own, theirs);

@@ -1,4 +1,5 @@
 // eraft restore: a data folder of a new cluster, made of a backup.
+import { existsSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { type FeatureLevel, infoOf, whyTooOld } from '../../base/feature-level.js';
@@ -69,6 +70,8 @@ function levelFor(shards: readonly InspectedSnapshot[]): FeatureLevel {
 
 async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitCode> {
   const target = targetOf(flags);
+  if (file === '-' || (existsSync(file) && statSync(file).isFIFO()))
+    throw new UsageError('cannot restore from a pipe', 'a backup is read twice', 'save it to a file first');
   const path = followed(file);
   const shards = await backupAt(path);
   const { restoreFolder } = await import('../../storage/files.js');
@@ -86,13 +89,22 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
 }
 
 export function addRestore(program: Command, io: Io, run: (action: Action) => void): void {
+  const { ERAFT_DATA_DIR, ERAFT_ID, ERAFT_PEERS, ERAFT_CLUSTER_NAME } = io.environment; // as eraft serve will find them
   program
     .command('restore')
     .argument('<file>', 'a backup')
     .description('create a data folder from a backup')
-    .requiredOption('--dir, --data-dir <path>', 'the new data folder; it must not exist, or be empty')
-    .option('--id <id>', 'of the replica', '1')
-    .option('--peers <list>', 'every replica of the new cluster, as id=host:port,…; without it: a single-node store')
-    .option('--cluster-name <text>', 'as eraft serve will have it', 'eraft')
+    .requiredOption(
+      '--dir, --data-dir <path>',
+      'the new data folder; it must not exist, or be empty',
+      ERAFT_DATA_DIR || undefined,
+    )
+    .option('--id <id>', 'of the replica', ERAFT_ID || '1')
+    .option(
+      '--peers <list>',
+      'every replica of the new cluster, as id=host:port,…; without it: a single-node store',
+      ERAFT_PEERS || undefined,
+    )
+    .option('--cluster-name <text>', 'as eraft serve will have it', ERAFT_CLUSTER_NAME || 'eraft')
     .action((file: string, flags: RestoreFlags) => run(() => restore(file, flags, io)));
 }

@@ -23,11 +23,20 @@ interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
   readonly cursor?: string;
 }
 
+const STATES = {
+  connecting: 'the connection is lost; the watch waits for its cluster. After a restore, start it again',
+  connected: 'connected again; the watch goes on where it was',
+};
+
 async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<ExitCode> {
   const how = encodingOf(flags);
   const options: WatchOptions = { ...rangeOf(flags), initial: flags.initial, cursor: flags.cursor };
   if (key !== undefined) options.key = keyOf(key, flags.hexKey);
   await withClient(flags, io, async (client) => {
+    // A watch waits for as long as the cluster is away: that must not look like a time without changes.
+    client.on('state', (state) => {
+      if (state !== 'closed') io.stderr.write(`eraft: ${STATES[state]}\n`);
+    });
     try {
       for await (const batch of client.watch(options).batches())
         if (!(await write(io.stdout, linesOf(batch, how)))) return;

@@ -1,6 +1,6 @@
 // Joins flags, environment, file and defaults into one configuration that knows where each value comes from.
 import { readFileSync } from 'node:fs';
-import { parse as parseToml } from 'smol-toml';
+import { parse as parseToml, TomlError } from 'smol-toml';
 import { nearest } from '../../base/nearest.js';
 import { UsageError } from '../exit.js';
 import { secret, type Value } from './kinds.js';
@@ -73,12 +73,12 @@ function readFile(path: string): Record<string, unknown> {
   const format = path.endsWith('.json') ? 'JSON' : 'TOML';
   let content: unknown;
   try {
-    content = format === 'JSON' ? JSON.parse(text) : parseToml(text);
+    content = format === 'JSON' ? JSON.parse(text.replace(/^\ufeff/, '')) : parseToml(text);
   } catch (error) {
     throw new UsageError(
-      `the configuration file ${path} is not valid ${format}`,
+      `the configuration file ${path} is not valid ${format}${error instanceof TomlError ? ` in line ${error.line}` : ''}`,
       reason(error).replace(/, (\.{3})?".*/, ''), // JSON.parse quotes the file, which may hold a token
-      'correct it; files ending in .json are JSON, all others TOML',
+      'correct it, and save it as UTF-8; files ending in .json are JSON, all others TOML',
     );
   }
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
