@@ -138,6 +138,24 @@ fn a_failed_write_is_tried_again_and_nothing_of_it_is_forgotten() {
 }
 
 #[test]
+fn a_failed_write_comes_before_the_records_that_wait_for_it() {
+    let name = disk_name("refused-first");
+    let held = open(memory(&name)).unwrap();
+    let mut log = Log::default();
+    evaluate(&held, &mut log, &[put(1, 1)]);
+    let index = durable(&held, &mut log, &[Batch::new().append(b"all", b"a")]);
+    memory_store(&name).unwrap().refuse_writes(2);
+    assert!(!held.apply(GROUP, 1, false).unwrap());
+    assert!(!held.step().unwrap());
+    // It has to look into the store, behind what could not be written. On a thread, each step in vain is a pause of up to a second.
+    assert!(!held.apply(GROUP, index, false).unwrap());
+    for _ in 0..5 {
+        held.step().unwrap();
+    }
+    assert_eq!(applied(&held), index);
+}
+
+#[test]
 fn a_write_that_never_succeeds_ends_the_replica_and_takes_nothing() {
     let name = disk_name("never");
     let held = open(memory(&name)).unwrap();

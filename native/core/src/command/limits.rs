@@ -19,6 +19,7 @@ pub const SCAN_PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const HISTORY_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const HISTORY_MS: usize = 10 * 60_000;
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Of one encoded reply: it must fit in a client frame with its header, and in the engine's framing.
 pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;

@@ -122,12 +122,14 @@ impl ApplyQueue {
         self.interrupt();
     }
 
-    /// A write that has failed so often, to be tried again before anything else.
+    /// A write that has failed so often, to be tried again before anything else. Nothing joins it: a record that looks into the store
+    /// is refused until that write is done.
     pub(super) fn push_failed(&self, failed: Vec<Due>, attempts: u32) {
-        let due = &mut self.state.lock().due;
+        let state = &mut *self.state.lock();
         for each in failed.into_iter().rev() {
-            due.push_front(Due { attempts, ..each });
+            state.due.push_front(Due { attempts, ..each });
         }
+        state.joined = JOINED_MAX;
     }
 
     /// Takes the right to evaluate inline: only while nothing of the group is evaluated, or queued for it. Somebody may write.
