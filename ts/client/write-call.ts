@@ -208,12 +208,20 @@ export const TRANSACT: WriteShape = {
     }
     const failed: { index: number; current: unknown }[] = [];
     let leftOut = false;
+    let unreadable: EraftError | undefined;
     for (let left = result.conditionCount; left > 0; left--) {
       result.next();
       const index = result.conditionCount;
       leftOut ||= result.leftOut;
-      if (!leftOut) failed.push({ index, current: result.present ? entryOf(call, index, result) : undefined });
+      try {
+        if (!leftOut) failed.push({ index, current: result.present ? entryOf(call, index, result) : undefined });
+      } catch (cause) {
+        // The other conditions are read all the same: the results of other calls stand behind them.
+        const why = `a condition has failed, and nothing was changed; ${(cause as Error).message}`;
+        unreadable ??= new EraftError('ERAFT_BAD_REQUEST', why, { cause });
+      }
     }
+    if (unreadable !== undefined) throw unreadable;
     if (leftOut) throw new EntryLeftOut();
     return { ok: false, failed };
   },

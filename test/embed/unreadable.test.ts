@@ -1,0 +1,21 @@
+// A value that is no text, where a view of text meets it in the answer to a write.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Store } from '../../ts/index.js';
+import { TEST_MS, withFolder } from './folder.js';
+
+test(
+  'a failed condition on it says that nothing was changed, and other calls get their own results',
+  { timeout: TEST_MS },
+  () =>
+    withFolder(async (dir) => {
+      await using store = await Store.open({ dir });
+      const kv = store.as('utf8', 'utf8');
+      const keys = ['a', 'b'];
+      for (const key of keys) await kv.put(key, Uint8Array.of(0xff));
+      const failing = kv.transact([{ put: 'a', value: '' }], { when: keys.map((key) => ({ key, exists: false })) });
+      const behind = kv.increment('n', 7);
+      await assert.rejects(failing, { outcome: 'not-applied', message: /nothing was changed; .* not UTF-8/ });
+      assert.equal((await behind).value, 7);
+    }),
+);
