@@ -72,7 +72,7 @@ async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]
         .then(() => settled(scene))
         .then(() => users.progress()),
     );
-    plan.tell(`${minutes().toFixed(1)} min  ${name}: longest step ${users.takeLongestMs().toFixed(0)} ms`);
+    plan.tell(`${minutes().toFixed(1)} min  ${name}; longest steps, ms: ${users.takeLongest()}`);
   };
 
   await happen('founded', async () => {

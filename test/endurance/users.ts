@@ -24,7 +24,7 @@ export class Users {
   /** Rejects with the first thing that is wrong. */
   readonly failed: Promise<never>;
   steps = 0;
-  #longestMs = 0;
+  readonly #longestMs = new Map<string, number>();
   readonly #chance: Chance;
   readonly #stop = new AbortController();
   readonly #news = new EventEmitter().setMaxListeners(0);
@@ -43,21 +43,22 @@ export class Users {
   async start(clients: readonly Client[]): Promise<void> {
     const any = (): Text => this.#chance.pick(clients).as('utf8', 'utf8');
     await Promise.all(COUNTERS.map((_, i) => this.#watch(any(), i)));
-    for (const i of COUNTERS.keys()) this.#loop(any(), (kv) => this.#count(kv, i));
+    for (const i of COUNTERS.keys()) this.#loop('count', any(), (kv) => this.#count(kv, i));
     for (const client of clients) {
       const kv = client.as('utf8', 'utf8');
-      this.#loop(kv, () => this.#bank(kv));
-      this.#loop(kv, () => this.#lock(kv));
+      this.#loop('transfer', kv, () => this.#transfer(kv));
+      this.#loop('audit', kv, async () => assert.equal(await sumByGetMany(kv), 0, 'the sum of all accounts'));
+      this.#loop('lock', kv, () => this.#lock(kv));
     }
-    this.#loop(any(), (kv) => this.#expire(kv));
-    this.#loop(any(), (kv) => this.#bulk(kv));
+    this.#loop('expire', any(), (kv) => this.#expire(kv));
+    this.#loop('bulk', any(), (kv) => this.#bulk(kv));
   }
 
-  /** The longest step since the last call. */
-  takeLongestMs(): number {
-    const longest = this.#longestMs;
-    this.#longestMs = 0;
-    return longest;
+  /** The longest step of each kind since the last call, in words. */
+  takeLongest(): string {
+    const longest = [...this.#longestMs].sort().map(([name, ms]) => `${name} ${ms.toFixed(0)}`);
+    this.#longestMs.clear();
+    return longest.join(', ');
   }
 
   /** Resolves when each counter has got on, and its watcher has seen that. */
@@ -85,12 +86,12 @@ export class Users {
     while (counts.some((count, i) => (this.#seen[i] ?? 0) < count)) await once(this.#news, 'seen');
   }
 
-  #loop(kv: Text, step: (kv: Text) => Promise<void>): void {
+  #loop(name: string, kv: Text, step: (kv: Text) => Promise<void>): void {
     const run = async (): Promise<void> => {
       while (!this.#stop.signal.aborted) {
         const begun = performance.now();
         await step(kv);
-        this.#longestMs = Math.max(this.#longestMs, performance.now() - begun);
+        this.#longestMs.set(name, Math.max(this.#longestMs.get(name) ?? 0, performance.now() - begun));
         this.steps++;
         await delay(this.#chance.exponential(PAUSE_MS));
       }
@@ -129,11 +130,10 @@ export class Users {
     await begun;
   }
 
-  /** Transactions over several shards are whole at every moment. */
-  async #bank(kv: Text): Promise<void> {
+  /** Over several shards: an audit finds it whole at every moment. */
+  async #transfer(kv: Text): Promise<void> {
     await transfer(kv, this.#chance, 'a/transfers');
     this.#transfers++;
-    assert.equal(await sumByGetMany(kv), 0, 'the sum of all accounts');
   }
 
   /** One holder at a time, each with a higher token. */
