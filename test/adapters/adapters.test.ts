@@ -32,6 +32,22 @@ storesTest('level: many keys in two shards, over a Client', async (open) => {
   assert.ok(await store.has('other'));
 });
 
+storesTest('level: text keeps its byte order mark, and close waits for calls of several steps', async (open) => {
+  const db = new EraftLevel(() => open());
+  const marked = '\ufeffid';
+  await db.put(marked, marked);
+  assert.deepEqual(
+    [await db.get(marked), await db.getMany([marked]), await db.iterator().all()],
+    [marked, [marked], [[marked, marked]]],
+  );
+  const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`);
+  await db.batch(keys.map((key) => ({ type: 'put', key, value: '' })));
+  await Promise.all([db.hasMany(keys.slice(0, 200)), db.clear(), db.close()]);
+  await db.open();
+  assert.deepEqual(await db.keys().all(), []);
+  await db.close();
+});
+
 storesTest('an adapter closes what it has opened, and tries again after a failure', async (open) => {
   const store = await open();
   await new KeyvEraft(store).disconnect();

@@ -20,6 +20,11 @@ type Pair = [key: Uint8Array | undefined, value: Uint8Array | undefined];
 /** Who seeks often wants few entries each time, who reads on wants many. */
 const PAGE_ENTRIES = { first: 16, max: 4_096 };
 
+/** The same memory. */
+export function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+}
+
 /** In Level `gte` overrides `gt`, and `lte` overrides `lt`. */
 export function scanRange(prefix: Uint8Array, range: LevelRange): ScanOptions {
   const scan: ScanOptions = { prefix, reverse: range.reverse };
@@ -81,8 +86,8 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     for await (const page of (await this.#kv).scan({ ...this.#rest, limit }).pages()) {
       this.#rest = { ...this.#range, [reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
       this.#page = page.map(({ key, value }) => [
-        keys ? key.subarray(this.#prefix.length) : undefined,
-        values ? value : undefined,
+        keys ? bufferOf(key).subarray(this.#prefix.length) : undefined,
+        values ? bufferOf(value) : undefined,
       ]);
       this.#at = 0;
       return;

@@ -3,7 +3,7 @@ import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import type { KeyValue } from '../client/key-value.js';
-import { type IteratorOptions, LevelIterator, type LevelRange, scanRange } from './level-iterator.js';
+import { bufferOf, type IteratorOptions, LevelIterator, type LevelRange, scanRange } from './level-iterator.js';
 import { deleteAll, each } from './many.js';
 import { Connection, type Source } from './source.js';
 
@@ -17,7 +17,7 @@ export interface EraftLevelOptions<K, V> extends AbstractDatabaseOptions<K, V> {
 type BatchOperation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array };
 
 const MANIFEST = {
-  encodings: { view: true },
+  encodings: { buffer: true }, // from views, Level would decode text without its byte order mark
   permanence: true,
   seek: true,
   has: true,
@@ -36,6 +36,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   readonly #prefix: Uint8Array;
   /** Level calls nothing before `_open`. Called without an await in between, it copies buffers before their owner uses them again. */
   #kv!: KeyValue;
+  /** Calls of several steps: Level closes without waiting for them. */
+  readonly #underWay = new Set<Promise<unknown>>();
 
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
     demandBytes(prefix, 'prefix');
@@ -49,16 +51,22 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     this.#kv = await this.#connection.open();
   }
 
-  protected _close(): Promise<void> {
-    return this.#connection.close();
+  protected async _close(): Promise<void> {
+    await Promise.allSettled(this.#underWay);
+    await this.#connection.close();
   }
 
-  protected async _get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return await this.#kv.get(this.#stored(key));
+  protected async _get(key: Uint8Array): Promise<Buffer | undefined> {
+    const value = await this.#kv.get(this.#stored(key));
+    return value && bufferOf(value);
   }
 
-  protected async _getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
-    const stored = keys.map((key) => this.#stored(key));
+  protected async _getMany(keys: Uint8Array[]): Promise<(Buffer | undefined)[]> {
+    const values = await this.#track(this.#valuesOf(keys.map((key) => this.#stored(key))));
+    return values.map((value) => value && bufferOf(value));
+  }
+
+  async #valuesOf(stored: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     const kv = this.#kv;
     try {
       return (await kv.getMany(stored)).map((entry) => entry?.value);
@@ -73,10 +81,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
-    return each(
-      keys.map((key) => this.#stored(key)),
-      (key) => this.#kv.has(key),
-    );
+    const stored = keys.map((key) => this.#stored(key));
+    return this.#track(each(stored, (key) => this.#kv.has(key)));
   }
 
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
@@ -95,11 +101,16 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _clear(range: LevelRange): Promise<void> {
-    await deleteAll(this.#kv, scanRange(this.#prefix, range), range.limit < 0 ? undefined : range.limit);
+    await this.#track(deleteAll(this.#kv, scanRange(this.#prefix, range), range.limit < 0 ? undefined : range.limit));
   }
 
   protected _iterator(options: IteratorOptions): object {
     return new LevelIterator(this, options, this.#connection.open(), this.#prefix);
+  }
+
+  #track<T>(call: Promise<T>): Promise<T> {
+    this.#underWay.add(call);
+    return call.finally(() => this.#underWay.delete(call));
   }
 
   #stored(key: Uint8Array): Uint8Array {
