@@ -110,6 +110,19 @@ test('the disk of the leader stalls: it steps down, the cluster goes on, and it 
   assert.equal(valueIn(asker.ask(old, readFrame(['b']))), '2');
 });
 
+test('a read that waits for the stalled disk of the leader is sent on when that steps down', async () => {
+  await using sim = await Simulation.start({ seed: 42 });
+  const asker = new Asker(sim);
+  const old = sim.untilLeader();
+  assert.equal(codeOf(asker.ask(old, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  sim.process(old).stalled = true;
+  asker.send(old, putFrame([{ key: 'a', value: '2' }]));
+  sim.run(100); // the others have committed it
+  const read = asker.send(old, readFrame(['a'], { deadlineMs: 60_000 }));
+  sim.run(4_000);
+  assert.ok(asker.answers.has(read));
+});
+
 test('a process that stood still hears the others before it judges them', async () => {
   await using sim = await Simulation.start({ seed: 51 });
   const leader = sim.untilLeader();

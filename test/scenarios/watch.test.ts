@@ -160,6 +160,25 @@ test('a watch goes on while the disk of any one node stands still', async () => 
   }
 });
 
+test('writes and watches leave a node that hears the others, and cannot send to them', async (t) => {
+  await using store = await ShardedStore.open({ seed: 10, nodes: 3 });
+  const heard = listen(store.text.watch({ initial: true }));
+  const write = async (value: string): Promise<void> => {
+    await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value, { timeoutMs: 8_000 }))));
+    await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 8_000);
+    await store.pass(1_500);
+  };
+  await store.until(() => heard.includes('ready'), 'the beginning');
+  for (const value of 'abc') await write(value);
+  for (const id of store.sim.ids) {
+    const endpoint = store.sim.process(id).endpoint ?? assert.fail();
+    for (const method of ['connected', 'send'] as const) t.mock.method(endpoint, method, () => false);
+    for (const value of 'de') await write(`${value}${id}`);
+    t.mock.restoreAll();
+    await store.pass(5_000);
+  }
+});
+
 test('a watch leaves a node that is cut off from the others', async () => {
   await using store = await ShardedStore.open({ seed: 7, nodes: 3 });
   const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));

@@ -6,6 +6,7 @@ import type { Group } from '../host/group.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../proto/change-frames.js';
 import { COMMAND, FIRST_KEY, loneCommandFrame } from '../proto/command-batch.js';
 import { frameBody } from '../proto/frame.js';
+import { nodeOf } from '../proto/replica-ids.js';
 import type { KvContext } from './context.js';
 import type { Gauge, Pending } from './pending.js';
 import { Round } from './read-round.js';
@@ -180,7 +181,9 @@ export class ChangeFeed {
 
   /** A replica that stays without a leader may be cut off, while others go on: its silence must not pass for that of the shard. Nor must that of a stuck one. */
   #sendAway(): void {
-    const isLed = this.#group.node.leader !== 0;
+    const { role, leader } = this.#group.node;
+    // One that hears its leader and cannot answer gets no entries either.
+    const isLed = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
     const isSilent = this.isStuck || !(isLed || this.#wasLed);
     if (isSilent) for (const { pending } of this.#watchers.all) this.#context.notLeader(pending);
     this.#wasLed = isLed;

@@ -139,9 +139,11 @@ export class Reads {
     const group = this.#group;
     const { applier } = group;
     this.#serveStale();
-    while ((this.#confirmed[0]?.index ?? Number.POSITIVE_INFINITY) <= applier.applied) {
-      const round = this.#confirmed.shift();
-      if (round !== undefined) this.#shared.serving.add(round);
+    // One that is lost is refused at once: a leader that has made way for its disk may never apply so far.
+    for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
+      if (round.index > applier.applied && !round.isLost) break;
+      this.#confirmed.shift();
+      this.#shared.serving.add(round);
     }
     // Who waits for a revision that is in no log does not keep this replica from applying in bulk.
     if (this.#confirmed.length === 0 && this.#waits.least > group.lastRevision) return false;

@@ -253,10 +253,16 @@ export class Router {
     const waits = !foreign && !waiting.isEmpty; // behind those that came before
     if (waits || node.successor !== 0) waiting.take(frame, pending);
     else if (node.role === 'leader') here();
-    else if (foreign && !node.hasHandedOver && !isOfStranger(group, pending)) this.#parts.context.notLeader(pending);
+    else if (foreign && !this.#reachesHeir(group) && !isOfStranger(group, pending))
+      this.#parts.context.notLeader(pending);
     else if (node.leader !== 0 && this.#parts.forwards.take(frame, pending, nodeOf(node.leader))) {
       if (!foreign) hints.tell(pending.from);
     } else waiting.take(frame, pending);
+  }
+
+  /** Has it handed over to one that it can reach? If not, the asker's other ways are better than waiting here. */
+  #reachesHeir({ node }: Group<Pending>): boolean {
+    return node.hasHandedOver && this.#parts.context.network.connected(nodeOf(node.leader || node.heir));
   }
 
   #onRead(frame: Uint8Array, pending: Pending, shard: Shard): void {

@@ -1,4 +1,5 @@
 import { EraftError, errorCodeOf } from '../base/errors.js';
+import { isUnfit } from '../host/disk-health.js';
 import type { Group } from '../host/group.js';
 import type { Gathered } from '../host/proposals.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
@@ -121,11 +122,11 @@ export class Writes {
 
   /**
    * What was proposed under another leadership than (leader, term) may commit or not, and nobody here will know in time. But what
-   * is committed, and in our log, is applied here whoever leads, and answered then.
+   * is committed, and in our log, is applied here whoever leads, and answered then; unless the disk is in the way.
    */
   lose(leads: boolean, term: number): void {
     const { node } = this.#group;
-    const certain = Math.min(node.commit, node.durableIndex);
+    const certain = isUnfit(node.health) ? 0 : Math.min(node.commit, node.durableIndex);
     const kept: Proposed[] = [];
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const proposed = this.#proposed[i];
