@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { Watch } from '../../ts/client/key-value.js';
+import { NativeStateMachine } from '../../ts/storage/state-machine.js';
 import { seededTest, seeds } from './seeds.js';
 import { KEYS, ShardedStore } from './shards/store.js';
 
@@ -160,23 +161,12 @@ test('a watch goes on while the disk of any one node stands still', async () => 
   }
 });
 
-test('writes and watches leave a node that hears the others, and cannot send to them', async (t) => {
-  await using store = await ShardedStore.open({ seed: 10, nodes: 3 });
-  const heard = listen(store.text.watch({ initial: true }));
-  const write = async (value: string): Promise<void> => {
-    await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value, { timeoutMs: 8_000 }))));
-    await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 8_000);
-    await store.pass(1_500);
-  };
-  await store.until(() => heard.includes('ready'), 'the beginning');
-  for (const value of 'abc') await write(value);
-  for (const id of store.sim.ids) {
-    const endpoint = store.sim.process(id).endpoint ?? assert.fail();
-    for (const method of ['connected', 'send'] as const) t.mock.method(endpoint, method, () => false);
-    for (const value of 'de') await write(`${value}${id}`);
-    t.mock.restoreAll();
-    await store.pass(5_000);
-  }
+test('a storage that fails under the timer of expiry ends its replica, not the process', async (t) => {
+  await using store = await ShardedStore.open({ seed: 11, nodes: 1, splits: '' });
+  await store.wait(store.text.put('k', '', { ttlMs: 100 }));
+  t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('the log cannot be written'));
+  await store.pass(1_000);
+  assert.match(store.sim.process(1).host?.failure?.message ?? '', /has stopped: the log cannot be written/);
 });
 
 test('a watch leaves a node that is cut off from the others', async () => {

@@ -31,3 +31,19 @@ export function systemClock(options: { readonly keepAlive: boolean }): Clock {
     },
   };
 }
+
+/** The same clock, but what its callbacks throw goes to `onError` instead of ending the process. */
+export function guarded(clock: Clock, onError: (error: unknown) => void): Clock {
+  const guard = (run: () => void) => (): void => {
+    try {
+      run();
+    } catch (error) {
+      onError(error);
+    }
+  };
+  return {
+    now: () => clock.now(),
+    after: (ms, run) => clock.after(ms, guard(run)),
+    endOfTurn: (run) => clock.endOfTurn(guard(run)),
+  };
+}

@@ -15,7 +15,9 @@
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 //   user-desk.ts  users and their tokens                      access.ts    who may do what
 //   cuts/        several shards at one moment                 splitting/   shards that are too large or too busy
+
 import type { Bytes } from '../base/bytes.js';
+import { guarded } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { Group, GroupListener } from '../host/group.js';
 import type { Host, HostService } from '../host/host.js';
@@ -112,6 +114,8 @@ export class KvService implements HostService<Pending> {
     this.#host = options.host;
     this.#context = {
       ...options,
+      // A timer may meet a storage that has failed before the host has heard of it.
+      clock: guarded(options.clock, (error) => this.#host.fail(error)),
       ask: (frame, from) => this.#router.take(frame, from, true),
       again: (frame, pending) => this.#router.again(frame, pending),
       isLed: (group) => Boolean(this.#host.atlas.find(group)?.leader || this.#shards.all.get(group)?.group.node.leader),
