@@ -166,7 +166,7 @@ test('a storage that fails under the timer of expiry ends its replica, not the p
   await store.wait(store.text.put('k', '', { ttlMs: 100 }));
   t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('the log cannot be written'));
   await store.pass(1_000);
-  assert.match(store.sim.process(1).host?.failure?.message ?? '', /has stopped: the log cannot be written/);
+  assert.match(store.sim.process(1).failed?.message ?? '', /has stopped: the log cannot be written/);
 });
 
 test('a watch leaves a node that is cut off from the others', async () => {
