@@ -54,6 +54,11 @@ export const NOT_RUN: readonly NotRun[] = [
     check: hasScript,
   },
   {
+    pattern: /^npm run (test:endurance) -- --minutes \d+$/,
+    why: 'it runs for hours',
+    check: hasScript,
+  },
+  {
     pattern: /^npm run (test:redis-suite)$/,
     why: 'it fetches the sources of Redis',
     check: hasScript,

@@ -15,7 +15,6 @@
 //   results.ts   what is evaluated                            read-serving.ts  reads that may be made
 //   user-desk.ts  users and their tokens                      access.ts    who may do what
 //   cuts/        several shards at one moment                 splitting/   shards that are too large or too busy
-
 import type { Bytes } from '../base/bytes.js';
 import { guarded } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
