@@ -49,6 +49,19 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       for (let reads = 0; (await store.get('flag'))?.length === 0; reads++) assert.ok(reads < 50_000_000);
     }));
 
+  test('a crowd of callers is served in batches, and a lone one at once again after it', () =>
+    withStore(async (store) => {
+      await store.put('a', '1');
+      const caller = async (): Promise<number> => {
+        let atOnce = 0;
+        for (let i = 0; i < 20; i++) if (await isAtOnce(store.get('a'))) atOnce++;
+        return atOnce;
+      };
+      const counts = await Promise.all(Array.from({ length: 1_000 }, caller));
+      assert.ok(Math.max(...counts) <= 4, `${Math.max(...counts)} of 20`);
+      assert.ok((await caller()) >= 18);
+    }));
+
   test('a key whose time has come while the process was busy is not taken from memory', () =>
     withStore(async (store) => {
       // On a slow machine it may be gone before it is read.
