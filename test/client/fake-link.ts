@@ -33,6 +33,7 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   readonly failures: EraftError[] = [];
   closed = false;
   isUp = false;
+  stays = 0;
   fate: (frame: Buffer, index: number) => Fate = () => 'answer';
   #events: LinkEvents | undefined;
   #epoch = 0;
@@ -46,7 +47,8 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   }
 
   stay(): () => void {
-    return () => undefined;
+    this.stays++;
+    return () => void this.stays--;
   }
 
   open(events: LinkEvents): void {

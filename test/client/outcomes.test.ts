@@ -288,3 +288,13 @@ test('a transaction whose entries did not fit the answer changed nothing and is 
   );
   assert.equal(swap.state, 'pending', 'the model answers it with a gap: it never saw the first copy');
 });
+
+test('an administrator stays with the replica that it has asked, until it is answered or gives up', async () => {
+  const { kv, link, clock } = await ready();
+  link.fate = () => 'hold';
+  const split = watch(kv.cluster.split('m', { timeoutMs: 100 }));
+  await clock.pass(50);
+  assert.equal(link.stays, 1);
+  await clock.pass(50);
+  assert.deepEqual([told(split)[0], link.stays], ['ERAFT_TIMEOUT', 0]);
+});

@@ -108,7 +108,11 @@ export function asker(parts: CopyParts, o: CallOptions | undefined): Ask {
   return async (what, kind, answerKind, frame, decode) => {
     parts.demandOpen();
     const deadline = parts.clock.now() + timeoutMs;
-    return await parts.singles.ask({ frame, kind, answerKind, what, deadline, signal, generation: undefined, decode });
+    // A client that went to the leader now would ask again there, and the work would be begun twice.
+    const leave = parts.channel.stay();
+    return await parts.singles
+      .ask({ frame, kind, answerKind, what, deadline, signal, generation: undefined, decode })
+      .finally(leave);
   };
 }
 

@@ -103,7 +103,7 @@ export class ClusterLink implements Link {
   #followTimer: Timer | undefined;
   /** No leader is dialled before. */
   #followFrom = Number.NEGATIVE_INFINITY;
-  /** How many need the connection as it is: pinned views are held for it alone. */
+  /** How many need the connection as it is: for a pinned view, or for the answer to an administrator. */
   #stays = 0;
   /** The replica that it is connected to was removed: it can do nothing more for anybody. */
   #isLetGo = false;
