@@ -1,12 +1,14 @@
 // Clients that are broken, greedy or unknown.
+
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
-import { array, bulk, bytesOf, RedisError, textOf } from '../../ts/redis/replies.js';
+import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
 import { doorTest, HOST, heard, typed } from './doors.js';
 
@@ -14,7 +16,7 @@ function read(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Words[]];
   try {
     for (let at = 0; at < text.length; at += chunkBytes) {
-      reader.take(bytesOf(text.slice(at, at + chunkBytes)));
+      reader.take(fromLatin1(text.slice(at, at + chunkBytes)));
       for (let words = reader.next(); words !== undefined; words = reader.next()) requests.push(words);
     }
   } catch (error) {

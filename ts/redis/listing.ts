@@ -1,24 +1,14 @@
 // Commands about all keys, over all shards.
+
 import { randomInt } from 'node:crypto';
+import { fromLatin1 } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { KiB } from '../base/limits.js';
 import { rangeOf } from '../client/range.js';
 import { type Command, type Commands, READS_ALL, WRITES_ALL } from './command.js';
 import { gathering } from './data.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
-import {
-  array,
-  bulk,
-  bytesOf,
-  integer,
-  nameOf,
-  OK,
-  parseInteger,
-  type Reply,
-  refuse,
-  SYNTAX,
-  textOf,
-} from './replies.js';
+import { array, bulk, integer, nameOf, OK, parseInteger, type Reply, refuse, SYNTAX, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
@@ -29,7 +19,7 @@ const FLUSH_KEYS = 10_000;
 
 /** The keys that may match, in order. */
 async function* pagesOf({ shared, line }: Session, pattern: string, o: { gt?: Buffer; limit?: number } = {}) {
-  const prefix = bytesOf(prefixOf(demandPattern(pattern)));
+  const prefix = fromLatin1(prefixOf(demandPattern(pattern)));
   for await (const page of shared.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...o }).pages()) {
     if (line.isClosed) return;
     yield page.map(({ key }) => key);
@@ -105,7 +95,7 @@ async function flush({ shared }: Session, words: Words): Promise<Reply> {
 }
 
 function matching(patternOf: (words: Words) => string): Pick<Command, 'lane' | 'needs' | 'logged'> {
-  const prefix = (words: Words): Buffer => bytesOf(prefixOf(patternOf(words)));
+  const prefix = (words: Words): Buffer => fromLatin1(prefixOf(patternOf(words)));
   return {
     lane: 'alone',
     needs: (words) => [{ right: 'read', keys: rangeOf({ prefix: prefix(words) }) }],

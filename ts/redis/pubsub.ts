@@ -1,11 +1,12 @@
 // The commands of publishers and subscribers. For access, a channel counts as the key of that name.
+import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { rangeOf } from '../client/range.js';
 import { type Need, needOfKey, OBSERVE } from '../kv/access/access.js';
 import { isAboutKeys, type Kind, OF_SENTINEL } from './broker.js';
 import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
-import { array, bulk, bytesOf, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
+import { array, bulk, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
 
 const KEYSPACE = '__keyspace@0__:';
 /** Nothing is ever sent to a longer one. */
@@ -16,8 +17,8 @@ function needsOfSubscription(kind: Kind, name: string): Need[] {
   if (OF_SENTINEL.test(name)) return [];
   if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();
   const key = name.startsWith(KEYSPACE) ? name.slice(KEYSPACE.length) : name;
-  if (kind === 'channel') return [needOfKey('read', bytesOf(key))];
-  return [{ right: 'read', keys: rangeOf({ prefix: bytesOf(prefixOf(key)) }) }];
+  if (kind === 'channel') return [needOfKey('read', fromLatin1(key))];
+  return [{ right: 'read', keys: rangeOf({ prefix: fromLatin1(prefixOf(key)) }) }];
 }
 
 function subscribes(word: string, kind: Kind): Command {

@@ -12,7 +12,6 @@ export function textOf(bytes: Uint8Array | undefined): string {
   return bytes === undefined ? '' : toLatin1(bytes);
 }
 
-export const bytesOf = (text: string): Buffer => Buffer.from(text, 'latin1');
 /** Of a command or an option. */
 export const nameOf = (word: Buffer | undefined): string => word?.toString('latin1', 0, 128).toLowerCase() ?? '';
 

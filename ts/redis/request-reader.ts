@@ -2,9 +2,11 @@
 //
 // redis-parser decodes them. It was made for replies, and believes every length and depth. So it gets only whole requests whose
 // lengths were checked here. Inline commands, which people type, are no RESP.
+
 import Parser from 'redis-parser';
+import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
-import { bytesOf, refuse } from './replies.js';
+import { refuse } from './replies.js';
 
 /** A command and its arguments. None: the request was too large, and was passed over. */
 export type Words = readonly Buffer[];
@@ -129,7 +131,7 @@ export class RequestReader {
     if (line.length === 0) return [];
     // A web page can make a browser send commands as the body of a request.
     if (/^(post|host:) /i.test(line)) broken('this port speaks the Redis protocol, not HTTP');
-    return Array.from(line.matchAll(WORD), unquoted).map(bytesOf);
+    return Array.from(line.matchAll(WORD), unquoted).map(fromLatin1);
   }
 }
 

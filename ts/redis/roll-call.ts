@@ -1,8 +1,10 @@
 // PUBSUB NUMSUB over all nodes: socket.io waits for as many servers as it tells. Question and answers are messages themselves.
+
 import { randomUUID } from 'node:crypto';
+import { fromLatin1 } from '../base/bytes.js';
 import type { Feed } from './feed.js';
 import { doorsOf } from './other-doors.js';
-import { bytesOf, refuse } from './replies.js';
+import { refuse } from './replies.js';
 import type { RedisService } from './service.js';
 import type { RedisStore } from './store.js';
 
@@ -45,7 +47,7 @@ export class RollCall {
     this.#feed.hold();
     try {
       await this.#feed.begun();
-      await this.#say(['ask', id, ...channels.map((channel) => bytesOf(channel).toString('hex'))]);
+      await this.#say(['ask', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
       const timer = this.#store.parts.clock.after(WAIT_MS, end);
       await ended;
       timer.cancel();
@@ -65,7 +67,7 @@ export class RollCall {
   }
 
   async #say(words: readonly (string | number)[]): Promise<void> {
-    const commands = [['publish', ROLL_CALL, words.join(' ')].map(bytesOf)];
+    const commands = [['publish', ROLL_CALL, words.join(' ')].map(fromLatin1)];
     const result = await this.#store.run({ commands, keys: [], resp3: false });
     if (result.replies()[0]?.startsWith('-')) refuse(TOO_MANY);
   }

@@ -1,9 +1,11 @@
 // EVAL and its relatives. The log gets the source each time, so no replica ever lacks a script. Names are known to the node that was
 // told them; another one says NOSCRIPT, and clients send the source again, as after a failover of Redis.
+
 import { createHash } from 'node:crypto';
+import { fromLatin1 } from '../base/bytes.js';
 import { ADMIN, needOfKey, SOME_KEYS } from '../kv/access/access.js';
 import { type Command, type Commands, wordAt } from './command.js';
-import { array, bytesOf, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
+import { array, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
@@ -22,7 +24,7 @@ function keysOf(words: Words): Words {
 }
 
 function evaluates(name: 'eval' | 'eval_ro', sourceOf: typeof recall): Command {
-  const word = bytesOf(name);
+  const word = fromLatin1(name);
   return {
     arity: -3,
     lane: 'write',

@@ -1,4 +1,5 @@
 // The store as this door uses it: `KeyValue`, and requests that the state machine interprets (native/core/src/store/redis.rs).
+import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS } from '../base/limits.js';
 import { codecOf } from '../client/codec.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
@@ -8,7 +9,7 @@ import type { ViewParts } from '../client/view.js';
 import { appliedWithoutResult, demandOk, WriteCall, type WriteShape } from '../client/writes/call.js';
 import type { Fence } from '../kv/access/access.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, FIRST_KEY } from '../proto/command-batch.js';
-import { bytesOf, type Reply, refuse, textOf } from './replies.js';
+import { type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
 
 /** Commands that run as one. */
@@ -149,7 +150,7 @@ function encode(
   time: number,
 ): Command[] {
   const parts: Command[] = [];
-  for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, bytesOf(key), bytesOf(stamp)));
+  for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
   const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
   const [key = parts[0]?.key ?? FIRST_KEY, ...others] = [...found, ...namedOf(keys, parts.length, value.length)];
   for (const other of others) parts.push(command(COMMAND.uses, other));

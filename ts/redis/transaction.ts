@@ -6,15 +6,16 @@
 //          who has seen the key in between has spoiled the transaction.
 // Rests:   while keys are watched, the commands of a connection run one at a time (dispatch.ts).
 // Checked: test/redis/commands.test.ts
+import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { needOfKey } from '../kv/access/access.js';
 import { type Command, type Commands, finished, type Logged } from './command.js';
-import { type Answer, array, bytesOf, OK, type Reply, refuse, settled, textOf } from './replies.js';
+import { type Answer, array, OK, type Reply, refuse, settled, textOf } from './replies.js';
 import { REQUEST_BYTES_MAX, type Words, weightOf } from './request-reader.js';
 import type { Session } from './session.js';
 import { isPossibleKey } from './store.js';
 
-const WATCH = bytesOf('watch');
+const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
 
 type Queued = readonly [command: Command, words: Words];
