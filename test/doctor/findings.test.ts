@@ -110,7 +110,11 @@ test('every finding has a case here, and a row in docs/doctor.md', () => {
 
 test('a point adds up the nodes, but for one that has started again', () => {
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
-  const point = pointOf(0, cluster({}, {}, busy), cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })));
+  const point = pointOf(
+    0,
+    cluster({}, {}, busy).replicas,
+    cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).replicas,
+  );
   assert.deepEqual(
     [point.writesPerSecond, point.readsPerSecond, point.writeMsP50, point.writeMsP99],
     [100, 0, 1.5, 1.99],
@@ -120,7 +124,7 @@ test('a point adds up the nodes, but for one that has started again', () => {
 test('an hour is kept, and stays in order when the clock is set back', () => {
   let points: readonly Point[] = [];
   const add = (seconds: number): void => {
-    points = extended(points, [pointOf(seconds * 1000, undefined, cluster())]);
+    points = extended(points, [pointOf(seconds * 1000, [], cluster().replicas)]);
   };
   for (let seconds = 0; seconds <= 7_200; seconds += 5) add(seconds);
   assert.equal(points.length, 721);

@@ -103,6 +103,10 @@ export class FakeReplica implements ServedReplica, ServedService {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
   }
 
+  async replicaStatuses(): ReturnType<ServedService['replicaStatuses']> {
+    return (await this.clusterStatus()).replicas;
+  }
+
   clusterStatus(): ReturnType<ServedService['clusterStatus']> {
     return Promise.resolve({ clusterId: CLUSTER, leader: this.leader.id, featureLevel: 1, replicas: [] });
   }

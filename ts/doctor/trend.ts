@@ -1,5 +1,5 @@
 // The last hour of a cluster: a point for each two statuses that follow each other.
-import type { ClusterStatus } from '../proto/status.js';
+import type { ReplicaStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
 export const POINT_EVERY_MS = 5_000;
@@ -17,9 +17,9 @@ export interface Point {
   readonly storeBytes: number;
 }
 
-export function pointOf(timeMs: number, before: ClusterStatus | undefined, { replicas }: ClusterStatus): Point {
+export function pointOf(timeMs: number, before: readonly ReplicaStatus[], replicas: readonly ReplicaStatus[]): Point {
   const pairs = replicas.flatMap(({ id, vitals: now }) => {
-    const old = before?.replicas.find((node) => node.id === id)?.vitals;
+    const old = before.find((node) => node.id === id)?.vitals;
     return now && old?.startedMs === now.startedMs && old.uptimeMs < now.uptimeMs ? [{ old, now }] : [];
   });
   const sum = (of: (now: Vitals, old: Vitals) => number): number =>

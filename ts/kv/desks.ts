@@ -88,7 +88,7 @@ export class Desks implements HostService<Pending> {
     this.#backups = new Backups(this.#context, this.bytes);
     this.#compactions = new Compactions(this.#context, this.snapshots, askPeer);
     const welcomed = ({ from }: Pending, { features }: Hello): void => {
-      if ((features & FEATURE.direct) === 0n) this.shards.first.hints.tell(from);
+      if ((features & FEATURE.direct) === 0n) this.leaders.ofCluster.tell(from);
       else this.router.takeDirectly(from);
     };
     this.greetings = new Greetings(options, this.#context, welcomed, () => this.leaders.whyNone);
@@ -141,7 +141,7 @@ export class Desks implements HostService<Pending> {
     shard.onRole();
     this.leaders.lookUp(shard);
     if (group === this.#host.group) {
-      if (group.node.role !== 'leader') this.#placement.failAll(() => this.shards.first.hints.notLeader());
+      if (group.node.role !== 'leader') this.#placement.failAll(() => this.leaders.ofCluster.notLeader());
       this.#options.onState(this.board.role, group.node.term);
     }
     this.router.onRole(shard);

@@ -27,6 +27,8 @@ import type { ClusterStatus, ReplicaStatus } from './status/status.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
+const STATUS_MS = 1_000;
+
 /** What the doors of a node see of it. */
 export class KvService {
   readonly replica: ReplicaId;
@@ -57,7 +59,7 @@ export class KvService {
   }
 
   get leader(): LeaderHint {
-    return this.desks.shards.first.hints.leader;
+    return this.desks.leaders.ofCluster.leader;
   }
 
   /** Can it reach a leader? Shards go on without one of the first group. */
@@ -81,7 +83,7 @@ export class KvService {
 
   /** Where clients reach the members: host:port,… */
   get endpoints(): string {
-    return this.desks.shards.first.hints.endpoints;
+    return this.desks.leaders.ofCluster.endpoints;
   }
 
   /** Clients reach this replica there from now on; '': nowhere. Peers and clients are told. */
@@ -96,7 +98,7 @@ export class KvService {
 
   /** Calls `listener` when another one leads, and when clients reach members elsewhere. Returns how to stop that. */
   onLeaderChange(listener: LeaderListener): () => void {
-    return this.desks.shards.first.hints.listen(listener);
+    return this.desks.leaders.ofCluster.listen(listener);
   }
 
   /** Calls `listener` whenever `isLed` may have changed. Returns how to stop that. */
@@ -128,8 +130,13 @@ export class KvService {
   }
 
   /** Every replica of the cluster, each asked by its peer link; those that do not answer in time are marked. Never rejects. */
-  clusterStatus(timeoutMs = 1_000): Promise<ClusterStatus> {
+  clusterStatus(timeoutMs = STATUS_MS): Promise<ClusterStatus> {
     return this.desks.board.cluster(timeoutMs);
+  }
+
+  /** The `replicas` of that status alone, which cost far less than a list of many shards. */
+  replicaStatuses(): Promise<readonly ReplicaStatus[]> {
+    return this.desks.board.replicas(STATUS_MS);
   }
 
   /** For metrics: what is held for whom. */

@@ -47,6 +47,8 @@ export interface ServedService {
   /** Further fields of the status, in the place of those before. */
   addToStatus(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
+  /** The `replicas` of that status alone. */
+  replicaStatuses(): Promise<readonly ReplicaStatus[]>;
   readonly snapshots: ServedSnapshots;
   /** The bytes of a backup with every write that was answered before. Must be read to its end, or returned. @param goOn - while there is no leader */
   backup(goOn: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;

@@ -128,7 +128,7 @@ export class Server implements AsyncDisposable {
       unread,
       logger: this.#logger,
     });
-    const trend = new TrendRecorder(() => service.clusterStatus(), systemClock({ keepAlive: false }), this.#logger);
+    const trend = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
     this.#trend = trend;
     this.#kv = kv;
     this.#http.serve({

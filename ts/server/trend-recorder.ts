@@ -2,18 +2,19 @@
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { extended, POINT_EVERY_MS, type Point, pointOf } from '../doctor/trend.js';
-import type { ClusterStatus } from '../proto/status.js';
+import type { ReplicaStatus } from '../proto/status.js';
+import type { ServedService } from './served.js';
 
 export class TrendRecorder {
   points: readonly Point[] = [];
-  readonly #ask: () => Promise<ClusterStatus>;
+  readonly #service: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  #before: ClusterStatus | undefined;
+  #before: readonly ReplicaStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(ask: () => Promise<ClusterStatus>, clock: Clock, logger: Logger) {
-    this.#ask = ask;
+  constructor(service: ServedService, clock: Clock, logger: Logger) {
+    this.#service = service;
     this.#clock = clock;
     this.#logger = logger;
     this.#tick();
@@ -29,10 +30,10 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
-    const status = await this.#ask();
+    const replicas = await this.#service.replicaStatuses();
     const before = this.#before;
-    this.#before = status;
-    const own = status.replicas.find(({ id }) => id === status.answeredBy)?.vitals;
-    if (own !== undefined) this.points = extended(this.points, [pointOf(own.timeMs, before, status)]);
+    this.#before = replicas;
+    const own = replicas.find(({ id }) => id === this.#service.replica)?.vitals;
+    if (own !== undefined) this.points = extended(this.points, [pointOf(own.timeMs, before, replicas)]);
   }
 }

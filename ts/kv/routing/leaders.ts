@@ -5,7 +5,7 @@ import type { KvContext } from '../context.js';
 import type { LocalShards } from '../local-shards.js';
 import type { Shard } from '../shard.js';
 import { Farewell } from './farewell.js';
-import { notLeader } from './leader-hints.js';
+import { type LeaderHints, notLeader } from './leader-hints.js';
 import { whyNoLeader } from './no-leader.js';
 
 interface LeadersOptions extends Pick<KvContext, 'host' | 'network' | 'clock' | 'counters'> {
@@ -26,10 +26,15 @@ export class Leaders {
     this.#shards = shards;
   }
 
+  /** Who leads the first group, which all nodes belong to. */
+  get ofCluster(): LeaderHints {
+    return this.#shards.first.hints;
+  }
+
   /** Shards go on without a leader of the first group. */
   get isAnyReached(): boolean {
     const { atlas, group: first } = this.#o.host;
-    const { id } = this.#shards.first.hints.leader;
+    const { id } = this.ofCluster.leader;
     // A node may hear its leader, and not be heard.
     if (id === this.#o.replica || this.#o.network.connected(id)) return true;
     return atlas.shards.some(({ group, leader }) => leader !== 0 && group !== first.id);
@@ -48,7 +53,7 @@ export class Leaders {
 
   /** Calls `listener` whenever `isAnyReached` may have changed. Returns how to stop that. */
   listen(listener: () => void): () => void {
-    const stop = this.#shards.first.hints.listen(listener);
+    const stop = this.ofCluster.listen(listener);
     this.#atTick.add(listener); // for those of shards
     return () => {
       stop();

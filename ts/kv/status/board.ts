@@ -115,11 +115,17 @@ export class StatusBoard {
     return this.#asking.answer;
   }
 
-  async #askAll(timeoutMs: number): Promise<ClusterStatus> {
+  /** What each says of itself, by id. */
+  async replicas(timeoutMs: number): Promise<ReplicaStatus[]> {
     const { host, replica } = this.#o;
     const others = host.membership.ids.filter((id) => id !== replica);
     const replies = await Promise.all(others.map((id) => this.#withClock(id, timeoutMs)));
-    const replicas = [this.measured(), ...replies].sort((a, b) => a.id - b.id);
+    return [this.measured(), ...replies].sort((a, b) => a.id - b.id);
+  }
+
+  async #askAll(timeoutMs: number): Promise<ClusterStatus> {
+    const { host, replica } = this.#o;
+    const replicas = await this.replicas(timeoutMs);
     const { leader } = host.group.node;
     const { cluster: clusterId, conf } = host.membership;
     const isSplit = host.atlas.find(host.group.id)?.system === true;
