@@ -77,14 +77,8 @@ function runs(id: number, replicas: readonly ReplicaStatus[]): boolean {
 
 function linkRemarks({ replicas, answeredBy }: ClusterStatus): string[] {
   if (answeredBy === undefined) return [];
-  const hidden = replicas.filter(
-    ({ id, reachable }) =>
-      !reachable &&
-      runs(
-        id,
-        replicas.filter((other) => other.id !== answeredBy),
-      ),
-  );
+  const others = replicas.filter(({ id }) => id !== answeredBy);
+  const hidden = replicas.filter(({ id, reachable }) => !reachable && runs(id, others));
   return hidden.map(({ id }) => `replica ${id} runs, but replica ${answeredBy} does not reach it: run eraft doctor`);
 }
 

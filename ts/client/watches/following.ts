@@ -17,7 +17,7 @@ import { askHistory, type HistoryPage, type HistoryParts, mayPass, pause, type R
 
 /** A request waits so long for a change, or up to twice as long. */
 const WAIT_MS = 10_000;
-/** A replica looks once a second who has waited long enough. With this deadline it answers at its next look. */
+/** The shortest wait, for a watch that has just begun. A replica ends waits only once a second, and this leaves it time for that. */
 const YOUNG_WAIT_MS = 2_000;
 const PAUSE_MS = 10;
 /** Of the pages of all trails together, and of one at least. */

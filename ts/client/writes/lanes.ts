@@ -16,7 +16,7 @@ import type { WriteCall } from './call.js';
 import type { LooseWrite } from './parcel.js';
 import type { WritePipeline } from './pipeline.js';
 
-/** A shard that has held up a lane is for so long the home of all that needs it. Then those hold up only each other. */
+/** After a shard has held up a lane, all writes that need it go to its own lane for so long. There they hold up only each other. */
 const APART_MS = 10_000;
 
 const { put, append, increment, transact, touch, redis } = COMMAND;

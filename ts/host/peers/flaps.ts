@@ -2,7 +2,7 @@
 const BREAKS = 3;
 const WITHIN_MS = 60_000;
 
-/** Links that break again and again. A node that restarts begins anew: it does not remember the breaks itself. */
+/** Links that break again and again. Breaks count for one process of a node: a restart is no fault of the link. */
 export class Flaps {
   readonly #links = new Map<number, { readonly boot: string; breaks: readonly number[] }>();
 
@@ -14,6 +14,10 @@ export class Flaps {
   onLost(node: number, now: number): void {
     const link = this.#links.get(node);
     if (link !== undefined) link.breaks = [...link.breaks, now].slice(-BREAKS);
+  }
+
+  keepOnly(nodes: readonly number[]): void {
+    for (const node of this.#links.keys()) if (!nodes.includes(node)) this.#links.delete(node);
   }
 
   isFlapping(node: number, now: number): boolean {

@@ -58,7 +58,7 @@ export class Reach<W> {
     this.#o = options;
   }
 
-  /** Does that node fail to reach one that others reach, or did it lately? True before it makes way: it may find out sooner than this node. */
+  /** Does that node miss more nodes than others do, or did it lately? This has no patience: that node may have begun to make way already. */
   hasBrokenLink(node: number): boolean {
     return this.#brokenAt.has(node) || this.#worseSince.has(node);
   }
@@ -70,13 +70,14 @@ export class Reach<W> {
     } else if (network.connected(from)) network.disconnect(from);
   }
 
-  /** At each tick. Sends nothing while all nodes reach each other. */
+  /** At each tick. Counts are sent only while some node misses another. */
   look(now: number): void {
     if (now - this.#lookedAt < TELL_MS) return;
     this.#lookedAt = now;
     const { id, first, words, nodes, network } = this.#o;
     const others = nodes().filter((node) => node !== id);
     const reached = others.filter((node) => network.connected(node));
+    this.flaps.keepOnly(others);
     this.#tellUnheard(others.filter((node) => !reached.includes(node)));
     const count = others.length - reached.filter((node) => !this.flaps.isFlapping(node, now)).length;
     for (const [node, { at }] of this.#missed)
@@ -91,7 +92,7 @@ export class Reach<W> {
     if (this.#brokenAt.get(id) === now) for (const group of this.#o.groups()) this.#makeWay(group, count);
   }
 
-  /** Behind a firewall that is closed one way, the other node still hears this one. TCP takes minutes to tell it that it is not heard. */
+  /** Behind a firewall that is closed one way, the other node still hears this one, and takes the link for good. So it is told. */
   #tellUnheard(away: readonly number[]): void {
     const { first, words } = this.#o;
     for (const node of away) if (this.#away.includes(node)) words.tell(node, { what: 'unheard', group: first.id });

@@ -21,7 +21,7 @@ import { survey } from './survey.js';
 /** Between attempts; it doubles. */
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
-/** After a cut, a node rests twice its time for each node that makes cuts. So all of them together hold a shard for less than half of the time, unless cuts are slow. */
+/** Writes need time between cuts. So a node rests after each: twice as long as the cut took, times the nodes that make cuts. */
 const REST_PER_MAKER = 2;
 const REST_MS_MAX = HOLD_MS;
 /** Ids below it mean something else to a scan. */

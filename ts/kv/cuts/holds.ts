@@ -15,7 +15,7 @@ export const KEPT_MS = 60_000;
 /** Of all makers together; each keeps to `viewsMax`. */
 const CUTS_MAX = 4_096;
 
-/** A node that makes cuts without a pause begins the next one within this time. */
+/** A node counts as a maker of cuts for so long after its last one. */
 const MAKER_MS = 3 * HOLD_MS;
 
 const NO_KEYS = new ReadScratch().frame(CONSISTENCY.linearizable, 0, 0);
