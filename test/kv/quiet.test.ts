@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeOf, putFrame, readFrame } from './frames.js';
-import { base64, of, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
+import { base64, of, pass, place, until } from './shards.js';
+import { Asker, fillDisk, Simulation } from './simulation.js';
 
 test('a shard that nobody uses rests, answers at once when it is asked, and has another leader when its own is gone', async () => {
   await using sim = await Simulation.start({ seed: 921 });
@@ -57,4 +57,32 @@ test('a shard rests although its leader and a follower are on nodes that have no
     sim.run(100);
     assert.ok(rests(), `after ${ms} ms`);
   }
+});
+
+test('a shard rests also where answers to heartbeats are always on their way', async () => {
+  await using sim = await Simulation.start({ seed: 924 });
+  await place(sim, sim.untilLeader(), { what: 'split', key: base64('m') });
+  sim.hub.weather = () => ({ delays: [120], inOrder: true });
+  const asker = new Asker(sim);
+  for (const key of ['a', 'x']) asker.ask(sim.untilLeader(), of(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
+  const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.resting === 2);
+  await until(sim, rests, 'both shards rest everywhere');
+  for (let ms = 0; ms < 10_000; ms += 100) {
+    sim.run(100);
+    assert.ok(rests(), `after ${ms} ms`);
+  }
+});
+
+test('a full disk is logged once, however many shards notice it', async () => {
+  await using sim = await Simulation.start({ seed: 925 });
+  const first = sim.untilLeader();
+  await place(sim, first, { what: 'split', key: base64('m') });
+  const told = (what: string): number => sim.process(first).log.filter((line) => line.includes(what)).length;
+  const groups = sim.process(first).host?.groups ?? [];
+  const makeRoom = fillDisk(sim, first);
+  for (const group of groups) group.wake();
+  await pass(sim, 1_000);
+  makeRoom();
+  await pass(sim, 1_000);
+  assert.deepEqual([groups.length, told('the disk is full'), told('the disk works again')], [3, 1, 1]);
 });

@@ -7,9 +7,8 @@ import type { Group } from './group.js';
 const DOUBT_MS = 600_000;
 
 export interface DiskHealthOptions {
-  readonly id: number;
   readonly clock: Clock;
-  readonly logger: Logger;
+  readonly diskNews: DiskNews;
   readonly times: { readonly electionTimeoutMs: number };
 }
 
@@ -21,6 +20,34 @@ const TOLD: Readonly<Record<'full' | 'stalled', string>> = {
 /** Full or stalled. Only ticks find out that this is over, and only heartbeats tell the leader: so no group rests meanwhile. */
 export function isUnfit(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';
+}
+
+/** Logs what a disk does once for a node, however many of its groups notice it. */
+export class DiskNews {
+  readonly #replica: number;
+  readonly #logger: Logger;
+  /** By group. */
+  readonly #unfit = new Map<number, 'full' | 'stalled'>();
+
+  constructor(replica: number, logger: Logger) {
+    this.#replica = replica;
+    this.#logger = logger;
+  }
+
+  onUnfit(group: number, health: 'full' | 'stalled', pendingMs: number): void {
+    const isKnown = [...this.#unfit.values()].includes(health);
+    this.#unfit.set(group, health);
+    if (!isKnown) this.#logger.warn(TOLD[health], { replica: this.#replica, pendingMs });
+  }
+
+  onFit(group: number): void {
+    const wasLast = this.#unfit.delete(group) && this.#unfit.size === 0;
+    if (wasLast) this.#logger.info('the disk works again', { replica: this.#replica });
+  }
+
+  onGone(group: number): void {
+    this.#unfit.delete(group);
+  }
 }
 
 /** Tells the core of a group what its disk allows: whoever leads with a bad one holds everybody up. */
@@ -49,10 +76,10 @@ export class DiskHealth<W> {
     const health = this.#now(now, diskFull);
     if (isUnfit(health)) this.#unfitAt = now;
     if (health === this.#health) return;
-    const { id: replica, logger } = this.#options;
-    const pendingMs = Math.round(this.#group.unconfirmed.pendingMs(now));
-    if (isUnfit(health)) logger.warn(TOLD[health], { replica, pendingMs });
-    else if (health === 'doubtful') logger.info('the disk works again', { replica });
+    const { diskNews } = this.#options;
+    const { id, unconfirmed } = this.#group;
+    if (isUnfit(health)) diskNews.onUnfit(id, health, Math.round(unconfirmed.pendingMs(now)));
+    else diskNews.onFit(id);
     this.#health = health;
     this.#group.node.setHealth(health);
   }

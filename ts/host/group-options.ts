@@ -33,6 +33,8 @@ export interface GroupOptions extends ConfRecordsOptions {
   readonly wake: () => void;
   /** Has the turn that is under way, or the next one, include it. */
   readonly join: () => void;
+  /** Asks for a turn that does not end its rest. */
+  readonly visit: () => void;
   /** The log no longer helps these followers. */
   readonly onNeedSnapshot: (followers: readonly ReplicaId[]) => void;
   /** State machine and log are to be replaced; `installed` is to be called then. */

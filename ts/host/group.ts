@@ -58,7 +58,7 @@ export class Group<W> implements AppendSource {
     this.id = options.id;
     this.#options = options;
     this.proposals = new Proposals(options.buffers);
-    this.#commitNews = new CommitNews(options.newsTide, options.tickMs, options.wake);
+    this.#commitNews = new CommitNews(options.newsTide, options.tickMs, options.visit);
     const isThrifty = (): boolean => limits.spareMs > 0 && this.reader === null;
     this.node = recoveredNode(options, recovery, this.#confs.initial(recovery.lastIndex), isThrifty);
     const { machine, clock, wake, writeTide } = options;

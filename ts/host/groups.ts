@@ -118,6 +118,12 @@ export class Groups<W> {
     this.rest.onWork(hosted);
   }
 
+  /** It gets a turn. If it rests, it goes on resting. */
+  visit(hosted: Hosted<W>): void {
+    this.busy.add(hosted);
+    this.#o.wake();
+  }
+
   /** Something has happened that may concern any group. */
   touchAll(): void {
     for (const hosted of this.#groups.values()) this.busy.add(hosted);
@@ -163,7 +169,7 @@ export class Groups<W> {
       if (group.awaitsStorage || group.isBlocked) this.#awaiting.add(hosted);
       else this.#awaiting.delete(hosted);
       if (!group.proposals.isEmpty) this.#gathering.add(hosted);
-      if (group.node.leader === 0 || hosted.isUnfit) this.rest.wake(hosted);
+      this.rest.afterTurn(hosted);
     }
     this.busy.clear();
   }
@@ -242,6 +248,7 @@ export class Groups<W> {
     this.#groups.delete(hosted.group.id);
     this.#recordsOfGone = withRecordsOf(this.#recordsOfGone, hosted);
     this.rest.forget(hosted);
+    this.#o.diskNews.onGone(hosted.group.id);
     this.census.onGone(hosted.group.id);
     this.#service?.onGone(hosted.group);
   }

@@ -19,11 +19,10 @@ import type { GroupWord } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Progress } from '../storage/index.js';
 import { Answers } from './answers.js';
+import { commonsOf } from './commons.js';
 import type { Group } from './group.js';
 import { Groups } from './groups.js';
 import { Hosted, type RecordCounts, type Shared } from './hosted.js';
-import { Convoy } from './log/convoy.js';
-import { LogTotal } from './log/keeping.js';
 import { Buffers } from './log/stage.js';
 import { Admission } from './members/admission.js';
 import type { Changes } from './members/changes.js';
@@ -32,14 +31,11 @@ import { newGroup } from './new-group.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
 import type { PeerBook, PeerFacts } from './peers/book.js';
 import { PeerEvents } from './peers/events.js';
-import { Laggards } from './peers/laggards.js';
 import { Outbox } from './peers/outbox.js';
 import { Pulse } from './pulse.js';
 import type { Snapshots } from './snapshots/snapshots.js';
-import { SnapshotTraffic } from './snapshots/traffic.js';
 import type { HostOptions, HostService } from './surroundings.js';
 import { Tags } from './tags.js';
-import { Tide } from './tide.js';
 
 export type { PeerFacts } from './peers/book.js';
 export type { HostOptions, HostService } from './surroundings.js';
@@ -64,7 +60,7 @@ export class Host<W> {
   #stopped = false;
 
   constructor(options: HostOptions) {
-    const { storage, times, id, group, clock, limits } = options;
+    const { storage, times, id, group, clock } = options;
     this.#options = options;
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#pulse = new Pulse(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
@@ -90,19 +86,14 @@ export class Host<W> {
     );
     this.#shared = {
       ...options,
+      ...commonsOf(options),
       tags: this.tags,
       outbox: this.#outbox,
       buffers: this.buffers,
-      writeTide: new Tide(clock),
-      newsTide: new Tide(clock),
-      spareTide: new Tide(clock),
-      convoy: new Convoy(),
-      logTotal: new LogTotal(),
-      laggards: new Laggards(limits.appendBytesMax),
-      traffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.book.factsOf(node).levelMax : 0),
       touch: (hosted) => this.#groups.touch(hosted),
       join: (hosted) => this.#groups.join(hosted),
+      visit: (hosted) => this.#groups.visit(hosted),
       sent: () => this.sent(),
       fail: (error) => this.fail(error),
     };

@@ -1,46 +1,36 @@
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Progress } from '../storage/index.js';
+import type { Commons } from './commons.js';
 import { DiskHealth, isUnfit } from './disk-health.js';
 import { Group } from './group.js';
 import type { GroupListener } from './group-listener.js';
-import type { Convoy } from './log/convoy.js';
 import { LogCutter } from './log/cutter.js';
-import type { LogTotal } from './log/keeping.js';
 import type { Buffers } from './log/stage.js';
 import { Changes } from './members/changes.js';
 import type { Members } from './members/group-members.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
-import type { Laggards } from './peers/laggards.js';
 import type { Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
 import { witnessed } from './recovered-node.js';
 import type { SnapshotInfo } from './snapshots/files.js';
 import { Snapshots } from './snapshots/snapshots.js';
-import type { SnapshotTraffic } from './snapshots/traffic.js';
 import type { HostOptions } from './surroundings.js';
 import type { Tags } from './tags.js';
-import type { Tide } from './tide.js';
 
-/** What the groups of a host share. */
-export interface Shared<W> extends HostOptions {
+/** What a host gives each of its groups. */
+export interface Shared<W> extends HostOptions, Commons {
   readonly tags: Tags;
   readonly outbox: Outbox;
   readonly buffers: Buffers;
-  /** When the store is written, and when followers hear the commit index. */
-  readonly writeTide: Tide;
-  readonly newsTide: Tide;
-  readonly spareTide: Tide;
-  readonly convoy: Convoy;
-  readonly laggards: Laggards;
-  readonly logTotal: LogTotal;
-  readonly traffic: SnapshotTraffic;
   /** The highest feature level that another node understands; 0: it is away. */
   readonly levelMaxOf: (node: number) => number;
   /** This group has something to do. */
   readonly touch: (hosted: Hosted<W>) => void;
   /** It takes part in the turn that is under way, or in the next one, whenever that comes. */
   readonly join: (hosted: Hosted<W>) => void;
+  /** It gets a turn, but for nothing that would end its rest. */
+  readonly visit: (hosted: Hosted<W>) => void;
   /** Something was given to the network outside of a turn. */
   readonly sent: () => void;
   readonly fail: (error: unknown) => void;
@@ -102,6 +92,7 @@ export class Hosted<W> {
         wake,
         needsState: id !== shared.group,
         join: () => shared.join(this),
+        visit: () => shared.visit(this),
         log: storage.log,
         machine: storage.machine,
         changes: this.changes,

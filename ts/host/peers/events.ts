@@ -30,7 +30,7 @@ export class PeerEvents<W> implements NetworkHost {
   constructor(host: Host<W>, options: PeerEventsOptions<W>) {
     this.host = host;
     this.#o = options;
-    const { id, groups, first, admission, join, fail } = options;
+    const { id, groups, first, admission, visit, fail } = options;
     const { residents, rest } = groups;
     this.#messages = new PeerMessages({
       id,
@@ -41,7 +41,7 @@ export class PeerEvents<W> implements NetworkHost {
       onMessage: (hosted, message) => {
         if (hosted === first) admission.repair.onMessage(message);
         rest.onMessage(hosted, message);
-        join(hosted);
+        visit(hosted);
       },
       fail,
     });

@@ -19,7 +19,7 @@ export interface RestOptions {
 
 export type RestWord = GroupWord & { what: 'rest' | 'rests' | 'woken' };
 
-/** What asks for more than an answer. */
+/** What asks more of a follower than an answer. */
 const WAKING: ReadonlySet<Message['type']> = new Set(['append', 'snapshot', 'preVote', 'vote', 'timeoutNow']);
 
 interface Calm {
@@ -70,10 +70,11 @@ export class Rest<W> {
 
   /** A message has come. What tells of nothing new wakes nobody: it may have been on its way when the group went to rest. */
   onMessage(hosted: Hosted<W>, { type }: Message): void {
-    if (!WAKING.has(type) || !this.#resting.has(hosted)) return;
+    const { node, id: group } = hosted.group;
+    const isNews = node.role === 'leader' ? type !== 'heartbeatReply' : WAKING.has(type);
+    if (!isNews || !this.#resting.has(hosted)) return;
     this.wake(hosted);
     // The candidate may not reach the leader. That one would rest on, and be deposed without knowing it.
-    const { node, id: group } = hosted.group;
     if (type === 'preVote' && node.role === 'follower' && node.leader !== 0)
       this.#o.words.tell(nodeOf(node.leader), { what: 'woken', group });
   }
@@ -81,6 +82,13 @@ export class Rest<W> {
   /** The group has something to do here. Others that follow a leader need no time to pass for that. */
   onWork(hosted: Hosted<W>): void {
     if (this.#resting.has(hosted) && hosted.group.node.role === 'leader') this.wake(hosted);
+  }
+
+  /** It has had a turn, in which a message that woke nobody may have told of something after all. */
+  afterTurn(hosted: Hosted<W>): void {
+    const { role, leader } = hosted.group.node;
+    const isDisturbed = role === 'leader' && this.#resting.has(hosted) && !hosted.isCalm;
+    if (leader === 0 || hosted.isUnfit || isDisturbed) this.wake(hosted);
   }
 
   /** It does not rest from now on. */
