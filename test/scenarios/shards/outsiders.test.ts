@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { membersFrame, putFrame } from '../../kv/frames.js';
-import { of } from '../../kv/shards.js';
+import { groupAt, of } from '../../kv/shards.js';
 import { Asker } from '../../kv/simulation.js';
 import { ShardedStore } from './store.js';
 
@@ -20,6 +20,9 @@ async function placesIn(store: ShardedStore): Promise<[Place, ...Place[]]> {
     return { id, nodes, outsiders: store.sim.ids.filter((node) => !nodes.includes(node)) };
   });
   assert.ok(first !== undefined);
+  // A replica that has missed its removal goes only when it has stood for election.
+  const isGone = ({ id, outsiders }: Place): boolean => outsiders.every((node) => !groupAt(store.sim, node, id));
+  await store.until(() => [first, ...others].every(isGone), 'the end of removed replicas');
   return [first, ...others];
 }
 
