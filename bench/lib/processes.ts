@@ -8,6 +8,8 @@ const MICROS_PER_TICK = 10_000;
 const OUTPUT_CHARS_MAX = 1024 * 1024;
 const SETPRIV = '/usr/bin/setpriv';
 const POLL_MS = 50;
+/** Of a core: a replica that has nothing to do takes less. */
+const IDLE_SHARE = 0.03;
 
 export interface ProcessOptions {
   readonly cwd?: string;
@@ -197,7 +199,7 @@ export class CpuMeter {
 /** Waits until the processes do next to nothing: what one measurement left to do must not burden the next. */
 export async function untilQuiet(
   pids: readonly number[],
-  { windowMs = 500, share = 0.1, patienceMs = 15_000 } = {},
+  { windowMs = 500, share = Math.max(0.1, IDLE_SHARE * pids.length), patienceMs = 15_000 } = {},
 ): Promise<void> {
   const deadline = Date.now() + patienceMs;
   for (;;) {
