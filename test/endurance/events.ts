@@ -3,9 +3,10 @@ import assert from 'node:assert/strict';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Client } from '../../ts/client.js';
-import type { Store } from '../../ts/index.js';
+import { Client } from '../../ts/client.js';
 import { sumByGetMany, type Text } from '../cluster/bank.js';
+import { freePort } from '../cluster/ports.js';
+import { Server } from '../cluster/server.js';
 import { MACHINES, type Machine, PATIENCE_MS, type Site } from './site.js';
 import { COUNTERS, type Users } from './users.js';
 
@@ -109,15 +110,18 @@ export async function upgrade(scene: Scene): Promise<void> {
   while ((await operator.status()).featureLevel === featureLevel) await delay(LOOK_MS);
 }
 
-/** Makes a backup, and opens it as a store of its own. */
+/** Makes a backup, and serves it as a store of its own. In another process: the memory of this one is to be that of clients. */
 export async function withRestored(site: Site, from: Client, look: (kv: Text) => Promise<void>): Promise<void> {
   const [file, dir] = [join(site.folder, 'backup'), join(site.folder, 'restored')];
   await writeFile(file, from.backup());
   await site.run('restore', file, '--data-dir', dir);
-  {
-    const { Store: Installed } = (await import(site.library)) as { Store: typeof Store };
-    await using store = await Installed.open({ dir });
-    await look(store.as('utf8', 'utf8'));
+  const port = await freePort();
+  const server = await Server.launch({ executable: site.executable, env: {} }, dir, port, await freePort());
+  try {
+    await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: PATIENCE_MS });
+    await look(client.as('utf8', 'utf8'));
+  } finally {
+    await server.stop();
   }
   await rm(dir, { recursive: true });
 }

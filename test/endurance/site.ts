@@ -2,7 +2,6 @@
 import { execFile } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { Client } from '../../ts/client.js';
 import { cleanEnvironment, MAIN } from '../cli/run.js';
@@ -35,7 +34,8 @@ export interface Machine {
 export class Site {
   readonly folder: string;
   readonly machines: Machine[] = [];
-  #executable = MAIN;
+  /** Of the version that is installed. */
+  executable = MAIN;
   #lastId = 0;
 
   constructor(folder: string) {
@@ -79,7 +79,7 @@ export class Site {
       ERAFT_DISK_FAULTS: this.#path(`faults-${port}`),
       OPEN_PORT: String(port),
     };
-    const how = { executable: this.#executable, env };
+    const how = { executable: this.executable, env };
     machine.server = await Server.launch(how, this.dataDir(machine), port, peerPort, ...flags);
   }
 
@@ -91,17 +91,12 @@ export class Site {
   /** Whatever starts from now on is of the next version. */
   installNextVersion(): void {
     makeNextVersion(this.#path('next'));
-    this.#executable = this.#path('next/build/ts/cli/main.js');
+    this.executable = this.#path('next/build/ts/cli/main.js');
   }
 
   /** A command of the version that is installed. */
   async run(...args: string[]): Promise<void> {
-    await promisify(execFile)(process.execPath, [this.#executable, ...args], { env: cleanEnvironment() });
-  }
-
-  /** The URL of that version's library. */
-  get library(): string {
-    return new URL('../index.js', pathToFileURL(this.#executable)).href;
+    await promisify(execFile)(process.execPath, [this.executable, ...args], { env: cleanEnvironment() });
   }
 
   /** @returns what ends it */
