@@ -2,7 +2,7 @@
 
 import { CommandScratch, decodeBatchHead, stampRequest } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeRaftFrame, encodeRaftFrame, type OutgoingMessage } from '../../ts/proto/peer-frames.js';
+import { decodeRaftFrame, encodeRaftFrame, numberPeerFrame, type OutgoingMessage } from '../../ts/proto/peer-frames.js';
 import { CONSISTENCY, decodeReadHead, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
@@ -55,7 +55,9 @@ function peerWork(name: string, outgoing: OutgoingMessage): Work {
   bytes.set(head);
   const reader = new FrameReader(PEER_FRAME_BYTES_MAX);
   let messages = 0;
+  let number = 0;
   const call = (): number => {
+    numberPeerFrame(bytes, number++); // the work of the sender, and a small part of what is measured
     reader.push(bytes, (_, headBytes, tail) => {
       messages += decodeRaftFrame(headBytes, tail.length).length;
     });

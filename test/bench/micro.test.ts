@@ -1,10 +1,12 @@
 // The micro benches, as far as they are arithmetic: percentiles, samples, what the log's bench prints.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { frames } from '../../bench/micro/frame-subject.js';
 import { logRow, parseAppends } from '../../bench/micro/log-append.js';
 import { measureWork } from '../../bench/micro/measure.js';
 import { raft } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
+import { withFolder } from '../embed/folder.js';
 
 test('percentile: the nearest rank', () => {
   const hundred = Array.from({ length: 100 }, (_, i) => i + 1);
@@ -97,3 +99,13 @@ test('what the log bench should not print is refused', () => {
   assert.throws(() => parseAppends(line('bare', 0, 1)), /printed/);
   assert.throws(() => logRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
 });
+
+test('the frames that are measured are sound, also the second time', () =>
+  withFolder(async (folder) => {
+    const { works, close } = await frames.open(folder);
+    try {
+      for (const work of [...works, ...works]) assert.ok('call' in work && Number(work.call()) > 0, work.name);
+    } finally {
+      await close();
+    }
+  }));
