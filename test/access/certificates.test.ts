@@ -1,9 +1,9 @@
 // A client certificate in the place of a token.
 import assert from 'node:assert/strict';
 import { Client } from '../../ts/client.js';
-import { storesTest } from '../embed/stores.js';
-import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, THEIRS } from '../tls/certificates.js';
-import { FORBIDDEN, SMALL, UNKNOWN } from './guarded.js';
+import { FORBIDDEN, SMALL, UNKNOWN } from '../support/access-control.js';
+import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, THEIRS } from '../support/certificates.js';
+import { storesTest } from '../support/stores.js';
 
 const GET = 'GET /v1/kv/a/1 HTTP/1.1\r\nHost: localhost\r\n\r\n';
 

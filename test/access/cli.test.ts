@@ -4,11 +4,11 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { hashOfToken } from '../../ts/proto/users.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { Server } from '../cluster/server.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
-import { ROOT_TOKEN } from './guarded.js';
+import { ROOT_TOKEN } from '../support/access-control.js';
+import { eraft } from '../support/cli.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 
 test(
   'users outlive SIGKILL, a new root token is the way back in, and no token is on the disk',

@@ -8,11 +8,11 @@ import { encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { encodeJson } from '../../ts/proto/json-frames.js';
 import { hashOfToken } from '../../ts/proto/users.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { storesTest } from '../embed/stores.js';
-import { Messages } from '../server/fronts.js';
-import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from './guarded.js';
+import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from '../support/access-control.js';
+import { eraft } from '../support/cli.js';
+import { Messages } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const ANYWHERE = { listen: '127.0.0.1:0' };
 const addressOf = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

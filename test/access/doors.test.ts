@@ -11,9 +11,6 @@ import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../ts/proto/system-frames.js';
 import { hashOfToken } from '../../ts/proto/users.js';
-import { freePort } from '../cluster/ports.js';
-import { heard, typed } from '../redis/doors.js';
-import { FRONTS, Messages } from '../server/fronts.js';
 import {
   bearer,
   FORBIDDEN,
@@ -24,7 +21,10 @@ import {
   SMALL,
   tokenOf,
   UNKNOWN,
-} from './guarded.js';
+} from '../support/access-control.js';
+import { FRONTS, Messages } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+import { heard, typed } from '../support/redis.js';
 
 const READERS = ['reader', 'writer', 'admin'];
 const WRITERS = ['writer', 'admin'];

@@ -1,8 +1,8 @@
 // What ends a token or a right reaches those who are in already.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { raw } from '../server/fronts.js';
-import { bearer, FORBIDDEN, type Guarded, guardedTest, HOUR_MS, tokenOf, UNKNOWN } from './guarded.js';
+import { bearer, FORBIDDEN, type Guarded, guardedTest, HOUR_MS, tokenOf, UNKNOWN } from '../support/access-control.js';
+import { raw } from '../support/http.js';
 
 const ENDINGS: Record<string, (node: Guarded, tokenId: string) => unknown> = {
   revoked: ({ store }, id) => store.users.revoke('revoked', id),

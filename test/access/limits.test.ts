@@ -4,9 +4,9 @@ import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
 import { Allowance } from '../../ts/kv/access/allowance.js';
-import { typed } from '../redis/doors.js';
-import { Messages, raw } from '../server/fronts.js';
-import { bearer, guardedTest, HOUR_MS, ROOT_TOKEN, tokenOf } from './guarded.js';
+import { bearer, guardedTest, HOUR_MS, ROOT_TOKEN, tokenOf } from '../support/access-control.js';
+import { Messages, raw } from '../support/http.js';
+import { typed } from '../support/redis.js';
 
 const closed = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
 

@@ -1,6 +1,6 @@
 // Several shards at one moment, for a user who may read a part of them.
 import assert from 'node:assert/strict';
-import { guardedTest, tokenOf } from './guarded.js';
+import { guardedTest, tokenOf } from '../support/access-control.js';
 
 guardedTest('one moment of several shards needs the right to read its keys, and no more', async (node) => {
   const keys = ['a/1', 'a/9', 'c/1'];

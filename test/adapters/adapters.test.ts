@@ -7,7 +7,7 @@ import { KeyvEraft } from '../../ts/adapters/keyv.js';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import eraftDriver from '../../ts/adapters/unstorage.js';
 import { Client } from '../../ts/client.js';
-import { storesTest } from '../embed/stores.js';
+import { storesTest } from '../support/stores.js';
 
 storesTest('level: many keys in two shards, over a Client', async (open) => {
   const store = await open();

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import { writeEach } from '../../ts/adapters/many.js';
 import { Store } from '../../ts/embed/store.js';
-import { withFolder } from '../embed/folder.js';
+import { withFolder } from '../support/directories.js';
 
 test('Level copies keys and values before a call returns', () =>
   withFolder(async (dir) => {

@@ -1,9 +1,9 @@
 // The adapters pass the suites that their libraries publish.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { ROOT } from '../checks/sources.js';
-import { TEST_MS } from '../embed/folder.js';
-import { storesTest } from '../embed/stores.js';
+import { TEST_MS } from '../support/directories.js';
+import { ROOT } from '../support/sources.js';
+import { storesTest } from '../support/stores.js';
 
 /** What it has printed, without the assertions that held. */
 function passes(args: readonly string[], env: Record<string, string>): Promise<string> {

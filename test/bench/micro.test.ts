@@ -6,7 +6,7 @@ import { logRow, parseAppends } from '../../bench/micro/log-append.js';
 import { measureWork } from '../../bench/micro/measure.js';
 import { raft } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
-import { withFolder } from '../embed/folder.js';
+import { withFolder } from '../support/directories.js';
 
 test('percentile: the nearest rank', () => {
   const hundred = Array.from({ length: 100 }, (_, i) => i + 1);

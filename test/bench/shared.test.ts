@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { main, type SharedRow } from '../../bench/shared/main.js';
-import { withFolder } from '../embed/folder.js';
+import { withFolder } from '../support/directories.js';
 
 test('the holder of a shared folder is killed under load, and the wait is told', () =>
   withFolder(async (folder) => {

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { Row } from '../../bench/shards/goals.js';
 import { main } from '../../bench/transactions/main.js';
-import { withFolder } from '../embed/folder.js';
+import { withFolder } from '../support/directories.js';
 
 test('every figure comes out', () =>
   withFolder(async (folder) => {

@@ -1,5 +1,5 @@
 // TypeScript in the documents.
-import { readText } from './sources.js';
+import { readText } from '../support/sources.js';
 
 export interface CodeBlock {
   /** Of a block that begins with `// name.ts`; else ''. */

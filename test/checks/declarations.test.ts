@@ -1,7 +1,7 @@
 // The types that are shipped compile with the oldest TypeScript that README.md names, 5.2.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { importsOf, readText } from './sources.js';
+import { importsOf, readText } from '../support/sources.js';
 
 /** Every declaration that a program gets to see when it imports eraft. */
 function reachable(): string[] {

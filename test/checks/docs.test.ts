@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { ADVICE } from '../../ts/cli/advice.js';
-import { readText } from './sources.js';
+import { readText } from '../support/sources.js';
 
 /** Rows of the first table of a Markdown file whose first cell is code, without the backticks. */
 function tableRows(path: string): string[][] {

@@ -5,8 +5,8 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
+import { listFiles, ROOT, readText } from '../support/sources.js';
 import { codeBlocks } from './code-blocks.js';
-import { listFiles, ROOT, readText } from './sources.js';
 
 /** What an example that opens no store of its own goes on with. */
 const PRELUDE = [

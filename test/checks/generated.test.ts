@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
-import { ROOT } from './sources.js';
+import { ROOT } from '../support/sources.js';
 
 test('ts/proto/generated and native/core/src/generated are what proto/*.fbs generate', () => {
   const run = spawnSync(process.execPath, ['scripts/proto.mjs', '--check'], { cwd: ROOT, encoding: 'utf8' });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { ROOT, readText } from './sources.js';
+import { ROOT, readText } from '../support/sources.js';
 
 interface Shown {
   readonly file: string;

@@ -1,7 +1,7 @@
 // Imports point downwards in the map of layers, and the addon has one door.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Import, importsOf, listFiles, readText, resolveImport } from './sources.js';
+import { type Import, importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
 
 /** Room to the rooms it may import from, its own aside. docs/design.md says what each is for. */
 const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { VERSION } from '../../ts/base/version.js';
-import { readText } from './sources.js';
+import { readText } from '../support/sources.js';
 
 interface Manifest {
   readonly version: string;

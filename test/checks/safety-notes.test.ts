@@ -1,7 +1,7 @@
 // The arguments beside the code name the tests that hold them up: these exist.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { listFiles, readText } from './sources.js';
+import { listFiles, readText } from '../support/sources.js';
 
 const NOTE = /(?:\/\/|\*) *Checked:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
 

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { guardedTest, ROOT_TOKEN, tokenOf } from '../access/guarded.js';
-import { buildFaults } from '../cluster/processes.js';
-import { withFolder } from '../embed/folder.js';
-import { eraft } from './run.js';
+import { guardedTest, ROOT_TOKEN, tokenOf } from '../support/access-control.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { buildFaults } from '../support/process-cluster.js';
 
 const PATIENT = { ERAFT_TIMEOUT_MS: '30000' };
 

@@ -19,8 +19,8 @@ import { after, before, test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client/client.js';
 import { Store } from '../../ts/embed/store.js';
-import { ProcessCluster } from '../cluster/processes.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
 const file = join(folder, 'backup.snap');

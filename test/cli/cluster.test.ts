@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
-import { cleanEnvironment, eraft, MAIN, type Ran } from './run.js';
+import { cleanEnvironment, eraft, MAIN, type Ran } from '../support/cli.js';
 import { Supervisor } from './supervisor.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'eraft-cli-'));

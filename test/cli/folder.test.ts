@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
 after(() => rmSync(folder, { recursive: true, force: true }));

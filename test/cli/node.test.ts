@@ -4,10 +4,10 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, type NodeInfo } from '../../ts/client.js';
-import { freePort } from '../cluster/ports.js';
-import { Server } from '../cluster/server.js';
-import { withFolder } from '../embed/folder.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 
 const votersOf = (nodes: readonly NodeInfo[]): number[] => nodes.filter((n) => n.role === 'voter').map((n) => n.id);
 

@@ -4,8 +4,8 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { loadScheduler } from '../../ts/storage/index.js';
-import { withFolder } from '../embed/folder.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 

@@ -8,10 +8,10 @@ import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { Server } from '../cluster/server.js';
-import { withFolder } from '../embed/folder.js';
-import { cleanEnvironment, eraft, MAIN } from './run.js';
+import { cleanEnvironment, eraft, MAIN } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 
 interface Found {
   readonly id: number;

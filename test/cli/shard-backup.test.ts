@@ -7,9 +7,9 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 import type { InspectedBackup } from '../../ts/storage/files.js';
-import { Server } from '../cluster/server.js';
-import { withFolder } from '../embed/folder.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { Server } from '../support/server-process.js';
 import { Supervisor } from './supervisor.js';
 
 const KEYS = [...'0123456789abcdefghijklmnopqrstuvwxyz'];

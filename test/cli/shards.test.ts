@@ -8,7 +8,7 @@ import { splitPoints } from '../../ts/cli/cluster/split.js';
 import { readableKey } from '../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
-import { eraft, type Ran } from './run.js';
+import { eraft, type Ran } from '../support/cli.js';
 import { Supervisor } from './supervisor.js';
 
 interface Told {

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client } from '../../ts/client.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
 import { Supervisor } from './supervisor.js';
 
 test('a store outgrows its limit under a writer that notices nothing', { timeout: 120_000 }, async (t) => {

@@ -7,9 +7,9 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
 import { Server } from '../../ts/server/server.js';
-import { freePort } from '../cluster/ports.js';
-import { withFolder } from '../embed/folder.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 function peer(id: number, more: Partial<PeerStatus> = {}): PeerStatus {
   return { id, address: `h${id}:1`, connected: true, uid: '0', ...more };

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { cleanEnvironment, MAIN } from './run.js';
+import { cleanEnvironment, MAIN } from '../support/cli.js';
 
 /** A supervisor with its output, told line by line. */
 export class Supervisor {

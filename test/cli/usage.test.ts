@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { EXIT, exitCodeOf, renderError } from '../../ts/cli/exit.js';
-import { eraft } from './run.js';
+import { eraft } from '../support/cli.js';
 
 const COMMANDS = [
   'serve',

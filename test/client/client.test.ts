@@ -8,8 +8,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { Model } from '../support/client/model.js';
 import { CLUSTER, FakeReplica, welcomeOf } from './fake-replica.js';
-import { Model } from './model.js';
 import { connect, open, replica } from './over-sockets.js';
 
 test('it says hello and works', async () => {

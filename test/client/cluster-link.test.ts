@@ -6,9 +6,8 @@ import { seededRandom } from '../../ts/base/random.js';
 import { ClusterLink } from '../../ts/client/network/cluster-link.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import { encodeWelcome } from '../../ts/proto/control-frames.js';
-
+import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeOf } from './fake-replica.js';
-import { VirtualClock } from './virtual-clock.js';
 
 const NOTHING = (): void => undefined;
 const NO_EVENTS = { up: NOTHING, down: NOTHING, lost: NOTHING, frame: NOTHING, ended: NOTHING };

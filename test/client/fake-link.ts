@@ -5,8 +5,8 @@ import type { Link, LinkEvents, LinkLimits } from '../../ts/client/link.js';
 import { LinkedKeyValue, type LinkedOptions } from '../../ts/client/linked-key-value.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from './model.js';
-import { VirtualClock } from './virtual-clock.js';
+import { Model } from '../support/client/model.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
 
 export const TEST_LIMITS: LinkLimits = {
   keyBytesMax: LIMITS.keyBytesMax,

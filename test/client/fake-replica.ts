@@ -6,7 +6,7 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { SOCKET_PATH } from '../../ts/client/network/endpoints.js';
 import { decodeHello, encodeLeader, encodeWelcome, type Hello, type Welcome } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from './model.js';
+import { Model } from '../support/client/model.js';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 

@@ -195,7 +195,7 @@ test('results that are no longer stored: puts know theirs from the revision, oth
   const put = watch(kv.put('a', ''));
   const increment = watch(kv.increment('n'));
   await clock.settle();
-  const { resultBatch } = await import('../proto/answers.js');
+  const { resultBatch } = await import('../support/read-results.js');
   const { FRAME, frameOf, readFrameHeader } = await import('../../ts/proto/frame.js');
   const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
   link.deliver(
@@ -263,7 +263,7 @@ test('a signal is let go of when the call is settled', async () => {
 
 test('a transaction whose entries did not fit the answer changed nothing and is tried in a batch of its own', async () => {
   const { kv, link, clock } = await ready();
-  const { resultBatch } = await import('../proto/answers.js');
+  const { resultBatch } = await import('../support/read-results.js');
   const { FRAME, frameOf, readFrameHeader } = await import('../../ts/proto/frame.js');
   link.fate = (_f, index) => (index === 0 ? 'hold' : 'answer');
   const put = watch(kv.put('a', '1'));

@@ -1,8 +1,8 @@
 // Clients and replicas of a test that talk over real sockets.
 import { after, afterEach } from 'node:test';
 import { Client, type ClientOptions } from '../../ts/client/client.js';
+import { Model } from '../support/client/model.js';
 import { FakeReplica } from './fake-replica.js';
-import { Model } from './model.js';
 
 /** What a test has opened: closed when it ends, the newest first. */
 export const open: { close(): Promise<unknown> }[] = [];

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeReadHead } from '../../ts/proto/read-batch.js';
-import { readResult } from '../proto/answers.js';
+import { readResult } from '../support/read-results.js';
 import { type Bench, bench, watch } from './fake-link.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');

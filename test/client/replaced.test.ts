@@ -6,8 +6,8 @@ import { seededRandom } from '../../ts/base/random.js';
 import { Client } from '../../ts/client/client.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import { encodeWelcome } from '../../ts/proto/control-frames.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
 import { CLUSTER, welcomeOf } from './fake-replica.js';
-import { VirtualClock } from './virtual-clock.js';
 
 const NOTHING = (): void => undefined;
 type There = 'ours' | 'other' | 'refuses' | 'silent';

@@ -6,8 +6,8 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
+import { Model } from '../support/client/model.js';
 import { FakeReplica, welcomeOf } from './fake-replica.js';
-import { Model } from './model.js';
 import { connect, open, replica } from './over-sockets.js';
 
 test('a connection that breaks is replaced, and every write happens once', async () => {

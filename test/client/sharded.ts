@@ -1,7 +1,7 @@
 // What tests of several shards share.
 import type { KeyValue } from '../../ts/client/key-value.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { FakeCluster } from './fake-cluster.js';
+import { FakeCluster } from '../support/client/fake-cluster.js';
 import { type Bench, benchOf, type Watched, watch } from './fake-link.js';
 
 export interface Sharded extends Bench<FakeCluster> {

@@ -12,9 +12,9 @@ import type { Entry } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeBatchKind } from '../../ts/proto/loans.js';
-import { FakeCluster } from './fake-cluster.js';
+import { FakeCluster } from '../support/client/fake-cluster.js';
+import type { Applied } from '../support/client/model.js';
 import { type Bench, benchOf, type Watched, watch } from './fake-link.js';
-import type { Applied } from './model.js';
 
 const SEEDS =
   process.env.ERAFT_SEED === undefined

@@ -8,8 +8,8 @@ import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, frameOf } from '../../ts/proto/frame.js';
 import { ReadScratch } from '../../ts/proto/read-batch.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeOf } from './fake-replica.js';
-import { VirtualClock } from './virtual-clock.js';
 
 const NOTHING = (): void => undefined;
 const NO_BYTES = new Uint8Array(0);

@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'no
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/client.js';
-import { ProcessCluster } from './processes.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 
 async function withCluster(
   options: Parameters<typeof ProcessCluster.start>[0],

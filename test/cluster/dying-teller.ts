@@ -1,7 +1,7 @@
 // A client that is killed with many transfers under way. Arguments: the endpoints.
 import { Client } from '../../ts/client.js';
 import { Chance } from '../../ts/simulation/chance.js';
-import { transfer } from './bank.js';
+import { transfer } from '../support/bank.js';
 
 const CALLERS = 32;
 const TRANSFERS = 100;

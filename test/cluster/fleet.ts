@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Client } from '../../ts/client.js';
-import { withFolder } from '../embed/folder.js';
-import { freePort } from './ports.js';
-import { Server } from './server.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 import { Workload } from './workload.js';
 
 const WRITERS = 16;

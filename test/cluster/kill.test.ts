@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { eraft } from '../cli/run.js';
-import { ProcessCluster } from './processes.js';
+import { eraft } from '../support/cli.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 import { Workload } from './workload.js';
 
 const KILLS = process.env.ERAFT_SOAK === '1' ? 100 : 10;

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { Chance } from '../../ts/simulation/chance.js';
 import { checkHistory, explain, HistoryRecorder } from '../simulation/linearizability/index.js';
 import { Workload } from '../simulation/workload.js';
-import { ProcessCluster } from './processes.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 import { RecordedCallers } from './recorded-callers.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;

@@ -9,11 +9,11 @@ import { fileURLToPath } from 'node:url';
 import { type Client, EraftError } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 import { Chance } from '../../ts/simulation/chance.js';
-import { eraft } from '../cli/run.js';
-import { withFolder } from '../embed/folder.js';
 import { entriesOf } from '../simulation/backup-file.js';
-import { ACCOUNTS, PLACES, sumByGetMany, sumByScan, type Text, transfer } from './bank.js';
-import { ProcessCluster } from './processes.js';
+import { ACCOUNTS, PLACES, sumByGetMany, sumByScan, type Text, transfer } from '../support/bank.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
 const SEED = Number(process.env.ERAFT_SEED ?? Math.floor(Math.random() * 2 ** 31));

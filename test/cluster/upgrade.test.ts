@@ -3,11 +3,11 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { eraft } from '../cli/run.js';
-import { withFolder } from '../embed/folder.js';
-import { makeNextVersion, NEXT_VERSION } from './next-version.js';
-import { freePort } from './ports.js';
-import { EXECUTABLE, ProcessCluster } from './processes.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
+import { freePort } from '../support/ports.js';
+import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 import { Workload } from './workload.js';
 
 test(

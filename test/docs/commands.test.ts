@@ -1,8 +1,8 @@
 // Every command and program of the documents is run, against real processes, or stands in not-run.ts with the reason.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { checkOptions, isName, isOption, optionsIn } from '../support/documented-names.js';
 import { Lab } from './lab.js';
-import { checkOptions, isName, isOption, optionsIn } from './names.js';
 import { NOT_RUN } from './not-run.js';
 import { PAGES, type Snippet, snippetsOf } from './pages.js';
 import { BUILDING } from './walks/building.js';

@@ -11,8 +11,8 @@ import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 import { transformSync } from 'esbuild';
-import { ROOT } from '../checks/sources.js';
-import { MAIN } from '../cli/run.js';
+import { MAIN } from '../support/cli.js';
+import { ROOT } from '../support/sources.js';
 
 const PATIENCE_MS = 120_000;
 const POLL_MS = 100;

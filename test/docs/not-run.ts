@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
-import { ROOT, readText } from '../checks/sources.js';
-import { optionsIn } from './names.js';
+import { optionsIn } from '../support/documented-names.js';
+import { ROOT, readText } from '../support/sources.js';
 
 interface NotRun {
   /** Of a command without its comment. */
@@ -15,7 +15,7 @@ interface NotRun {
 
 const COMPOSE = 'deploy/docker/compose.yaml';
 const KUBERNETES = 'deploy/kubernetes/eraft.yaml';
-const NO_CONTAINERS = 'it needs a Docker engine or Kubernetes; test/deploy starts what the containers would';
+const NO_CONTAINERS = 'it needs a Docker engine or Kubernetes; test/docs/walks starts what the containers would';
 const manifest = JSON.parse(readText('package.json'));
 
 function hasScript(name: string): void {

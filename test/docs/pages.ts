@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import MarkdownIt from 'markdown-it';
-import { listFiles, readText } from '../checks/sources.js';
-import { isName } from './names.js';
+import { isName } from '../support/documented-names.js';
+import { listFiles, readText } from '../support/sources.js';
 
 export const PAGES = ['README.md', ...listFiles('docs', ['.md']), ...listFiles('examples', ['.md'])].filter(
   (path) => !path.includes('node_modules'),

@@ -5,8 +5,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { listFiles, ROOT, readText } from '../checks/sources.js';
-import { visitor } from '../page/browser.js';
+import { visitor } from '../support/browser.js';
+import { listFiles, ROOT, readText } from '../support/sources.js';
 import { PAGES } from './pages.js';
 
 const WORDS_A_MINUTE = 200;

@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { Diagnosis } from '../../ts/doctor/diagnose.js';
 import { Store } from '../../ts/index.js';
-import { eraft } from '../cli/run.js';
-import { EXECUTABLE, ProcessCluster } from '../cluster/processes.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
+import { eraft } from '../support/cli.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 
 /** eraft on a machine with a wrong clock and a low limit. */
 const NEGLECTED = `

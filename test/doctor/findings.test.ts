@@ -5,7 +5,7 @@ import { type Diagnosis, diagnose, SILENCE } from '../../ts/doctor/diagnose.js';
 import { extended, type Point, pointOf } from '../../ts/doctor/trend.js';
 import type { ClusterStatus, ReplicaStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
-import { listFiles, readText } from '../checks/sources.js';
+import { listFiles, readText } from '../support/sources.js';
 
 const VITALS: Vitals = {
   ...{ timeMs: 0, startedMs: 0, uptimeMs: 0, writes: 0, reads: 0, elections: 0, receiving: false, lags: [] },

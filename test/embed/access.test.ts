@@ -7,9 +7,9 @@ import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
 import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
-import { freePort } from '../cluster/ports.js';
-import { FRONTS, http, Messages } from '../server/fronts.js';
-import { storesTest } from './stores.js';
+import { FRONTS, http, Messages } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };

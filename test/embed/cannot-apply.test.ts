@@ -6,9 +6,9 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { recordBytes } from '../../ts/host/log/stage.js';
 import { EraftError, Store } from '../../ts/index.js';
-import { cleanEnvironment, MAIN } from '../cli/run.js';
-import { folder, GROUP, Held, SMALL } from '../storage/support.js';
-import { TEST_MS } from './folder.js';
+import { cleanEnvironment, MAIN } from '../support/cli.js';
+import { TEST_MS } from '../support/directories.js';
+import { folder, GROUP, Held, SMALL } from '../support/storage.js';
 
 const UNKNOWN_KIND = 99;
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { LIMITS, Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 function withStore(body: (store: Store) => Promise<void>): Promise<void> {
   return withFolder(async (dir) => {

@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
 
 const PROGRAM = fileURLToPath(new URL('./garbage-program.js', import.meta.url));
 /** A call with its promise takes several times as much. */

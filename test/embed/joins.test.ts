@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 test('a single store grows to three, and a lost one is replaced', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {

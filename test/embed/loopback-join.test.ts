@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { askToJoin } from '../../ts/embed/joining.js';
 import { Store } from '../../ts/index.js';
-import { SMALL } from '../access/guarded.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { SMALL } from '../support/access-control.js';
+import { eraft } from '../support/cli.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
 /** Reserved for documents: no machine has it. */

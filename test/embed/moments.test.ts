@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import { Store } from '../../ts/index.js';
-import { checkStairs, climb, many, scanned, THREE } from '../scenarios/shards/moments.js';
-import { withFolder } from './folder.js';
-import { storesTest } from './stores.js';
+import { withFolder } from '../support/directories.js';
+import { checkStairs, climb, many, scanned, THREE } from '../support/simulated/snapshot-reads.js';
+import { storesTest } from '../support/stores.js';
 
 storesTest('a shared store and Level read several shards at one moment', async (open, dir) => {
   const holder = await open({ dir, shared: true });

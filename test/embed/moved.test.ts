@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 test('replicas that have all moved find each other by their options', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {

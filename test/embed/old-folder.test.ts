@@ -4,8 +4,8 @@ import { cp, readdir, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 import { Trio } from './trio.js';
 
 for (const shards of [1, 2]) {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
 
 describe('polling', { timeout: TEST_MS }, () => {
   test('it is off unless asked for; when on, it is counted, and ends by itself', () =>

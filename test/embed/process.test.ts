@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { Child, TEST_MS, withFolder } from './folder.js';
+import { Child, TEST_MS, withFolder } from '../support/directories.js';
 
 describe('a store in a process', { timeout: TEST_MS }, () => {
   test('idle, it lets the process end', () =>

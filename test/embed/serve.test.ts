@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
 import type { ServeOptions } from '../../ts/index.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { storesTest } from './stores.js';
+import { eraft } from '../support/cli.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const ANY = { listen: '127.0.0.1:0' };
 

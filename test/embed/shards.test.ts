@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { withFolder } from './folder.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 import { Trio } from './trio.js';
 
 test('a store alone is split; its shards say which keys they have', { timeout: 60_000 }, () =>

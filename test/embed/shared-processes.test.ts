@@ -6,7 +6,7 @@ import { type EventEmitter, once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
-import { storesTest } from './stores.js';
+import { storesTest } from '../support/stores.js';
 
 const SHARER = fileURLToPath(new URL('./sharer.js', import.meta.url));
 const WRITERS = 20;

@@ -10,8 +10,8 @@ import { Client } from '../../ts/client.js';
 import { rehearse } from '../../ts/embed/shared/rehearsal.js';
 import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
-import { freePort } from '../cluster/ports.js';
-import { storesTest } from './stores.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const shared = true;
 const failure = (store: Store) => new Promise<EraftError>((resolve) => store.once('failed', resolve));

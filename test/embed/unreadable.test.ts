@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
 
 test(
   'a failed condition on it says that nothing was changed, and other calls get their own results',

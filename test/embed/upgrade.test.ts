@@ -5,9 +5,9 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { Store } from '../../ts/index.js';
-import { makeNextVersion, NEXT_VERSION } from '../cluster/next-version.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
+import { freePort } from '../support/ports.js';
 
 type Eraft = typeof import('../../ts/index.js');
 

@@ -4,9 +4,9 @@ import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
-import { sumByGetMany, type Text } from '../cluster/bank.js';
-import { freePort } from '../cluster/ports.js';
-import { Server } from '../cluster/server.js';
+import { sumByGetMany, type Text } from '../support/bank.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 import { MACHINES, type Machine, PATIENCE_MS, type Site } from './site.js';
 import { COUNTERS, type Users } from './users.js';
 

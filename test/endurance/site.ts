@@ -4,11 +4,11 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Client } from '../../ts/client.js';
-import { cleanEnvironment, MAIN } from '../cli/run.js';
-import { makeNextVersion } from '../cluster/next-version.js';
-import { freePort } from '../cluster/ports.js';
-import { buildFaults } from '../cluster/processes.js';
-import { Server } from '../cluster/server.js';
+import { cleanEnvironment, MAIN } from '../support/cli.js';
+import { makeNextVersion } from '../support/next-version.js';
+import { freePort } from '../support/ports.js';
+import { buildFaults } from '../support/process-cluster.js';
+import { Server } from '../support/server-process.js';
 
 export const MACHINES = 5;
 /** No single fault may make a call wait so long. */

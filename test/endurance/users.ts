@@ -5,7 +5,7 @@ import { EventEmitter, once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Client } from '../../ts/client.js';
 import type { Chance } from '../../ts/simulation/chance.js';
-import { PLACES, sumByGetMany, type Text, transfer } from '../cluster/bank.js';
+import { PLACES, sumByGetMany, type Text, transfer } from '../support/bank.js';
 
 /** Each begins a shard. */
 export const SHARDS = PLACES.slice(0, 8);

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { MiB } from '../../ts/base/limits.js';
 import { Replica, type ReplicaOptions } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
+import { freePort } from '../support/ports.js';
 import { List } from './machines.js';
 
 export type ListReplica = Replica<number, unknown, string[]>;

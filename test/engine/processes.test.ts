@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { ROOT } from '../checks/sources.js';
+import { ROOT } from '../support/sources.js';
 import { Place, threePeers } from './place.js';
 
 const LEDGER = join(ROOT, 'examples/ledger');

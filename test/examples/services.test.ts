@@ -5,10 +5,10 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';
-import { ROOT } from '../checks/sources.js';
-import { cleanEnvironment, eraft, MAIN } from '../cli/run.js';
-import { TEST_MS } from '../embed/folder.js';
-import { withServed } from '../server/served.js';
+import { cleanEnvironment, eraft, MAIN } from '../support/cli.js';
+import { TEST_MS } from '../support/directories.js';
+import { withServed } from '../support/served-replica.js';
+import { ROOT } from '../support/sources.js';
 
 class Program {
   readonly child;

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
-import { importsOf, listFiles, readText, resolveImport } from '../checks/sources.js';
+import { importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
 import { FINDINGS } from './decoder.js';
 import { RUST_TARGETS, TARGETS } from './targets/index.js';
 

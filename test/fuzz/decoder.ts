@@ -3,7 +3,7 @@
 // Here: what a decoder is, and what has to hold for each of them. fuzzer.ts makes the inputs, targets/ has the decoders.
 import assert from 'node:assert/strict';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
-import { readText } from '../checks/sources.js';
+import { readText } from '../support/sources.js';
 
 /** A string has one character for each byte. */
 export type Input = string | Uint8Array;

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOST_TIMES } from '../../ts/host/options.js';
-import { putFrame } from '../kv/frames.js';
-import { base64, groupAt, of, place, until } from '../kv/shards.js';
-import { Asker, Simulation } from '../kv/simulation.js';
+import { putFrame } from '../support/simulated/frames.js';
+import { base64, groupAt, of, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const KiB = 1024;
 

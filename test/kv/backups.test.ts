@@ -7,9 +7,9 @@ import { test } from 'node:test';
 import { type Compaction, decodeCompactReply, encodeCompactRequest, NO_PART } from '../../ts/proto/backup-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { inspectFiles } from '../../ts/storage/files.js';
+import { codeOf, putFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { ask, part } from './backups.js';
-import { codeOf, putFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
 
 async function revisionOf(bytes: Uint8Array): Promise<number> {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-backups-'));

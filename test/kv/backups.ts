@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { decodeBackupReply, encodeBackupRequest } from '../../ts/proto/backup-frames.js';
 import { decodeError } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
-import type { Simulation } from './simulation.js';
+import type { Simulation } from '../support/simulated/simulation.js';
 
 /** One answer. Files are read by promises, so that real turns have to pass beside the virtual time. */
 export async function ask(sim: Simulation, to: number, frame: Uint8Array, from = { alive: true }): Promise<Buffer> {

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
-import { codeOf, putFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const idOf = (sim: Simulation, id: number): string => sim.node(id).clusterId;
 

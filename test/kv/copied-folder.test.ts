@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Trouble } from '../../ts/transport/trouble.js';
-import { Simulation } from './simulation.js';
+import { Simulation } from '../support/simulated/simulation.js';
 
 const TWICE: Trouble = {
   by: 'them',

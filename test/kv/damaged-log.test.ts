@@ -1,8 +1,8 @@
 // Bits rot in what a replica has acknowledged: it asks, follows, is given everything back, and only then counts again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const write = (asker: Asker, to: number, key: string): void =>
   assert.equal(codeOf(asker.ask(to, putFrame([{ key, value: `of ${key}` }], { deadlineMs: 10_000 }))), 'written');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 test('an emptied disk under a known id neither votes nor acknowledges, says so, and is said to', async () => {
   await using sim = await Simulation.start({ seed: 101 });

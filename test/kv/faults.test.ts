@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { encodeSnapshotOffer } from '../../ts/proto/snapshot-frames.js';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, fillDisk, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 const valueIn = (answer: ReturnType<Asker['ask']>): string | undefined => {
   assert.equal(answer.kind, 'values', JSON.stringify(answer));

@@ -1,9 +1,9 @@
 // Replicas that begin with less than their node once had, or with nothing: nothing that was confirmed may be lost by them.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { groupAt, holdApply, of, pass, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { groupAt, holdApply, of, pass, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 /** All keys of users, once the first group has none any more. */
 const SHARD = 2;

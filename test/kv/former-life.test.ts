@@ -1,8 +1,8 @@
 // A replica is killed with a request on its way, starts again, and asks for something else.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 for (const seed of [301, 302]) {
   test(`no answer to a process that is gone reaches the next one, seed ${seed}`, async () => {

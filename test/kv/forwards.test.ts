@@ -6,7 +6,7 @@ import { Pending } from '../../ts/kv/pending.js';
 import { Forwards } from '../../ts/kv/routing/forwards.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
-import { codeOf, readAnswer, readFrame } from './frames.js';
+import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
 
 test('answers that were lost take places only until nobody waits for them', () => {
   const context = {

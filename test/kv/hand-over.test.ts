@@ -1,8 +1,8 @@
 // Leadership that is handed over: whoever asks meanwhile waits a little, and is answered by the next leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, fillDisk, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 /** Far longer than any test here takes: nobody loses patience with a leader, so only a leader can cause an election. */
 const PATIENT = { electionTimeoutMs: 600_000 };

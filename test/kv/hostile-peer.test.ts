@@ -5,8 +5,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Message } from '../../ts/raft/index.js';
 import { byThem, type Trouble } from '../../ts/transport/trouble.js';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 /** What replica `to` makes of a message of `m.from`: '' = it takes it. */
 function say(sim: Simulation, m: Message): string {

@@ -2,7 +2,7 @@
 // test/raft/transcripts/leader-dies*.txt.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Simulation } from './simulation.js';
+import { Simulation } from '../support/simulated/simulation.js';
 
 const ELECTION_MS = 1_000;
 

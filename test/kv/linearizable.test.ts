@@ -1,9 +1,9 @@
 // Appends and reads of many clients while leaders die, disks lose what was not synced, and the network drops and cuts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, readFrame } from './frames.js';
+import { codeOf, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
-import { Asker, Simulation } from './simulation.js';
 
 const seeds = process.env.ERAFT_SEED === undefined ? [301, 302, 303, 304] : [Number(process.env.ERAFT_SEED)];
 for (const seed of seeds) {

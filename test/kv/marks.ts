@@ -1,8 +1,8 @@
 // Appends and reads of one value. Each append is of a mark of its own, so that a value tells which appends it holds, and in which
 // order: what linearizable means can be checked one by one, without a search.
 import assert from 'node:assert/strict';
-import { appendFrame, readFrame } from './frames.js';
-import { Asker, type Simulation } from './simulation.js';
+import { appendFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, type Simulation } from '../support/simulated/simulation.js';
 
 export interface Operation {
   readonly request: number;

@@ -4,9 +4,9 @@ import { test } from 'node:test';
 import { infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { RaftNode } from '../../ts/raft/raft-node.js';
-import { codeOf, membersFrame, putFrame } from './frames.js';
-import { change, join } from './members.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, membersFrame, putFrame } from '../support/simulated/frames.js';
+import { change, join } from '../support/simulated/members.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const MiB = 1024 * 1024;
 const SMALL = {

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MembersReply } from '../../ts/proto/members.js';
-import { codeOf, membersFrame, putFrame, readFrame } from './frames.js';
+import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { change, join } from '../support/simulated/members.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
-import { change, join } from './members.js';
-import { Asker, Simulation } from './simulation.js';
 
 const roles = ({ nodes }: MembersReply): string => nodes.map(({ id, role }) => `${id} ${role}`).join(', ');
 

@@ -5,8 +5,8 @@ import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
 import { COMMAND, loneCommandFrame } from '../../ts/proto/command-batch.js';
 import { encodeHello, FEATURE } from '../../ts/proto/control-frames.js';
 import { FRAME, writeFrameHeader } from '../../ts/proto/frame.js';
-import { codeOf, putFrame } from './frames.js';
-import { Asker, fillDisk, Simulation } from './simulation.js';
+import { codeOf, putFrame } from '../support/simulated/frames.js';
+import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 /** No request here ends because it is late. */
 const deadlineMs = 600_000;

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
-import { codeOf, membersFrame, putFrame, readFrame } from './frames.js';
-import { join } from './members.js';
-import { base64, of, pass, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { join } from '../support/simulated/members.js';
+import { base64, of, pass, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 /** As node `by` knows them. */
 async function shardsOf(sim: Simulation, by: number): Promise<readonly ShardInfo[]> {

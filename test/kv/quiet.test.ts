@@ -1,9 +1,9 @@
 // Groups with nothing to do rest: they send nothing, and are there when they are needed.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { base64, of, pass, place, until } from './shards.js';
-import { Asker, fillDisk, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { base64, of, pass, place, until } from '../support/simulated/shards.js';
+import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 test('a shard that nobody uses rests, answers at once when it is asked, and has another leader when its own is gone', async () => {
   await using sim = await Simulation.start({ seed: 921 });

@@ -9,8 +9,8 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { joinedOf } from '../../ts/embed/joining.js';
 import { type Joined, type Newcomer, ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
-import { freePort } from '../cluster/ports.js';
-import { type Answer, codeOf, membersFrame, putFrame, readAnswer, readFrame } from './frames.js';
+import { freePort } from '../support/ports.js';
+import { type Answer, codeOf, membersFrame, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
 
 const MiB = 1024 * 1024;
 const storage = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 8 * MiB, memtableBytes: 8 * MiB };

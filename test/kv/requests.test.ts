@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { codeOf, putFrame, readAnswer, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 test('a follower forwards writes and reads, and names the leader once', async () => {
   await using sim = await Simulation.start({ seed: 201 });

@@ -7,10 +7,10 @@ import { decodeError } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { entriesOf } from '../simulation/backup-file.js';
+import { codeOf, putFrame } from '../support/simulated/frames.js';
+import { base64, of, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { ask, backup } from './backups.js';
-import { codeOf, putFrame } from './frames.js';
-import { base64, of, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
 
 const KEYS = [...'abcdefghijklmnopqrst'];
 /** Three of them make a part of a backup, as nothing in them comes again. */

@@ -1,8 +1,8 @@
 // Five replicas, a log that is cut early, crashes and partitions at random: whatever was acknowledged is everywhere at the end.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const MiB = 1024 * 1024;
 const BIG = 'x'.repeat(600_000);

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
-import { codeOf, deleteFrame, putFrame, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const MiB = 1024 * 1024;
 const BIG = 'x'.repeat(400_000);

@@ -4,10 +4,10 @@ import { test } from 'node:test';
 import { encodeGroupConf } from '../../ts/proto/group-conf.js';
 import { encodeGroupWords } from '../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { join } from './members.js';
-import { base64, groupAt, holdApply, of, pass, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { join } from '../support/simulated/members.js';
+import { base64, groupAt, holdApply, of, pass, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 /** That node makes groups by splits, and its host does not hear of them until the end is called. */
 function holdBirths(sim: Simulation, at: number): () => void {

@@ -4,9 +4,9 @@ import { test } from 'node:test';
 import { registerFrame, stampRequest } from '../../ts/proto/command-batch.js';
 import { FRAME, stampNeighbour } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { codeOf, putFrame, readFrame } from './frames.js';
-import { base64, of, place, until } from './shards.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
+import { base64, of, place, until } from '../support/simulated/shards.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 test('a store is split: both halves are served, and each key by one of them', async () => {
   await using sim = await Simulation.start({ seed: 901 });

@@ -5,8 +5,8 @@ import { LIMITS } from '../../ts/base/limits.js';
 import type { Room } from '../../ts/base/room.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { codeOf, putFrame, readAnswer, readFrame } from './frames.js';
-import { Asker, Simulation } from './simulation.js';
+import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const NONE = new Uint8Array(0);
 

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Build, highestOf, infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
-import { codeOf, membersFrame, putFrame, readFrame } from './frames.js';
+import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { change, join } from '../support/simulated/members.js';
+import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
-import { change, join } from './members.js';
-import { Asker, Simulation } from './simulation.js';
 
 const OLD = highestOf(BUILD.levels).number;
 const NEW = OLD + 1;

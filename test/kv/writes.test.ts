@@ -12,7 +12,7 @@ import { Counters } from '../../ts/kv/status/metrics.js';
 import { Writes } from '../../ts/kv/writes.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
-import { codeOf, readAnswer } from './frames.js';
+import { codeOf, readAnswer } from '../support/simulated/frames.js';
 
 /** Results as the storage writes them: one record at (index, term) with one opaque batch. */
 function results(index: number, term: number, batch: Uint8Array): Buffer {

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { parse } from 'yaml';
-import { ROOT, readText } from '../checks/sources.js';
-import { checkOptions, isName, isOption, optionsIn } from '../docs/names.js';
-import { PROGRAMS } from './programs.js';
+import { checkOptions, isName, isOption, optionsIn } from '../support/documented-names.js';
+import { PROGRAMS } from '../support/programs.js';
+import { ROOT, readText } from '../support/sources.js';
 
 const CASES = 'test/monitoring/alerts.test.yml';
 

@@ -16,7 +16,7 @@ import { Redis } from 'ioredis';
 import { type InstrumentOptions, instrument } from '../../ts/adapters/opentelemetry.js';
 import { Client } from '../../ts/client.js';
 import { Replica, Store } from '../../ts/index.js';
-import { until } from './until.js';
+import { until } from '../support/until.js';
 
 const exporter = new InMemorySpanExporter();
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { listFiles, ROOT, readText } from '../checks/sources.js';
+import { listFiles, ROOT, readText } from '../support/sources.js';
 
 const patches = listFiles('test/mutants', ['.patch']);
 

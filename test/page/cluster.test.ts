@@ -4,9 +4,9 @@ import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';
 import type { Diagnosis } from '../../ts/doctor/diagnose.js';
 import type { Point } from '../../ts/doctor/trend.js';
-import { eraft } from '../cli/run.js';
-import { ProcessCluster } from '../cluster/processes.js';
-import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from './browser.js';
+import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
+import { eraft } from '../support/cli.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 
 describe('the page of a cluster', { timeout: 240_000 }, () => {
   let cluster: ProcessCluster;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { Server } from '../../ts/server/server.js';
-import { FRONTS, http } from '../server/fronts.js';
+import { FRONTS, http } from '../support/http.js';
 
 for (const kind of FRONTS) {
   test(`the page is small, and there while the node still recovers, ${kind}`, async () => {

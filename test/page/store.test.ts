@@ -6,10 +6,10 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { Store, type StoreOptions } from '../../ts/index.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { withFolder } from '../embed/folder.js';
-import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from './browser.js';
+import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
 
 function withStore(
   body: (store: Store, url: string) => Promise<void>,

@@ -21,7 +21,7 @@ import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
 import { decodeReadHead, decodeReadKeys, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
-import { readResult, resultBatch, scanPage } from './answers.js';
+import { readResult, resultBatch, scanPage } from '../support/read-results.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/redis/dispatch.js';
-import { readText } from '../checks/sources.js';
-import { doorTest, heard, typed } from './doors.js';
+import { doorTest, heard, typed } from '../support/redis.js';
+import { readText } from '../support/sources.js';
 
 const ANSWERS = [
   ['set a 1 nx; set a 2 nx; set a 3 xx get; set b 1 xx; get a', '+OK $-1 $1 1 $-1 $1 3'],

@@ -10,7 +10,7 @@ import { MiB } from '../../ts/base/limits.js';
 import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
 import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
-import { doorTest, HOST, heard, typed } from './doors.js';
+import { doorTest, HOST, heard, typed } from '../support/redis.js';
 
 function read(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Words[]];

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { ProcessCluster } from '../cluster/processes.js';
-import { HOST, heard } from './doors.js';
+import { ProcessCluster } from '../support/process-cluster.js';
+import { HOST, heard } from '../support/redis.js';
 import { PACKAGES, type Way, type Work } from './packages.js';
 
 async function start(t: TestContext, bySentinel: boolean) {

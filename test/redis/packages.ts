@@ -25,7 +25,7 @@ import { Server } from 'socket.io';
 import { io } from 'socket.io-client';
 import { createStorage } from 'unstorage';
 import redisDriver from 'unstorage/drivers/redis';
-import { HOST as host } from './doors.js';
+import { HOST as host } from '../support/redis.js';
 
 export interface Way {
   /** Of nodes that stay. */

@@ -1,8 +1,8 @@
 // Scripts: what they can do, where they are ended, and that all replicas agree.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ProcessCluster } from '../cluster/processes.js';
-import { doorTest, HOST, heard, typed } from './doors.js';
+import { ProcessCluster } from '../support/process-cluster.js';
+import { doorTest, HOST, heard, typed } from '../support/redis.js';
 
 const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
   ['KEYS[1], ARGV[1], 3.9, true, false, {ok = "fine"}, nil, 1', ['k', 'v', 3, 1, null, 'fine']],

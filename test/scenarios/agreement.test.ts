@@ -2,7 +2,7 @@
 // know the index of the n-th command, here the commands' indexes follow the last one before them.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Lab, type Proposal } from './lab.js';
+import { Lab, type Proposal } from '../support/simulated/lab.js';
 
 test('BasicAgree2B: nothing is committed before it is proposed; then it is, by all, at the next index each time', async () => {
   await using lab = await Lab.open({ seed: 2201, replicas: 3 });

@@ -1,7 +1,7 @@
 // MIT 6.824, part 2C: clients keep proposing while replicas are cut off, lose their power and return.
 import assert from 'node:assert/strict';
-import { Lab, type Proposal } from './lab.js';
-import { seededTest, seeds } from './seeds.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab, type Proposal } from '../support/simulated/lab.js';
 
 const LOOKS_MS = [10, 20, 50, 100, 200];
 

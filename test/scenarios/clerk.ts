@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { registerFrame, stampSession } from '../../ts/proto/command-batch.js';
 import { BATCH_STATUS } from '../../ts/proto/result-batch.js';
-import { type Answer, appendFrame, putFrame, readAnswer, readFrame, SECRET } from '../kv/frames.js';
-import type { Lab } from './lab.js';
+import { type Answer, appendFrame, putFrame, readAnswer, readFrame, SECRET } from '../support/simulated/frames.js';
+import type { Lab } from '../support/simulated/lab.js';
 
 export type Task =
   | { readonly op: 'put' | 'append'; readonly key: string; readonly value: string }

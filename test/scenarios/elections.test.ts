@@ -1,8 +1,8 @@
 // MIT 6.824, part 2A.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Lab } from './lab.js';
-import { seededTest, seeds } from './seeds.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab } from '../support/simulated/lab.js';
 
 test('InitialElection2A: one leader within 6 s; all agree on the term, and keep both while nothing fails', async () => {
   await using lab = await Lab.open({ seed: 2101, replicas: 3 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import { Lab } from '../support/simulated/lab.js';
 import { Clerk, type Task } from './clerk.js';
-import { Lab } from './lab.js';
 
 export interface GenericOptions {
   readonly seed: number;

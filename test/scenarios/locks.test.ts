@@ -1,7 +1,7 @@
 // Locks: clients and nodes that ship, in virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ShardedStore } from './shards/store.js';
+import { ShardedStore } from '../support/simulated/sharded-store.js';
 
 test('waiters are served in order and at once, through a split and a power failure', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 3, splits: '' });

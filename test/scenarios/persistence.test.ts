@@ -1,8 +1,8 @@
 // MIT 6.824, part 2C: the persistence tests, with power failures.
 
 import assert from 'node:assert/strict';
-import { Lab, QUICK_ELECTIONS } from './lab.js';
-import { seededTest, seeds } from './seeds.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2301, 2302)) {
   seededTest(

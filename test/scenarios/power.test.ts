@@ -1,8 +1,8 @@
 // Beyond the labs: what their persistence tests are about, made harder, and figure 8 of the Raft paper as it is drawn.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Lab, QUICK_ELECTIONS } from './lab.js';
-import { seededTest, seeds } from './seeds.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2311, 2312, 2313)) {
   seededTest(

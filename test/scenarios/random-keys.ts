@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { checkHistory, explain, HistoryRecorder, type Input } from '../simulation/linearizability/index.js';
+import { Lab } from '../support/simulated/lab.js';
 import { Clerk, type Task } from './clerk.js';
 import { type GenericOptions, type Worker, work } from './generic.js';
-import { Lab } from './lab.js';
 
 const THINK_MS = 50;
 

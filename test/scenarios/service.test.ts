@@ -1,11 +1,11 @@
 // MIT 6.824, part 3A: clients of the key-value service.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
 import { type GenericOptions, generic } from './generic.js';
-import { Lab } from './lab.js';
 import { randomKeys } from './random-keys.js';
-import { seededTest, seeds } from './seeds.js';
 import { appendOneByOne } from './speed.js';
 
 const EXACT = 'each append is there once and in order, each read exact';

@@ -1,9 +1,9 @@
 // TiKV's cases of asynchronous I/O, over whole replicas: a disk that lags behind what its replica knows.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { readFrame } from '../kv/frames.js';
-import { Asker } from '../kv/simulation.js';
-import { Lab, type Proposal } from './lab.js';
+import { readFrame } from '../support/simulated/frames.js';
+import { Lab, type Proposal } from '../support/simulated/lab.js';
+import { Asker } from '../support/simulated/simulation.js';
 
 function proposeAt(lab: Lab, leader: number): Proposal {
   const proposal = lab.propose(leader);

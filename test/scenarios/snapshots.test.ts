@@ -5,11 +5,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
 import { type GenericOptions, generic } from './generic.js';
-import { Lab } from './lab.js';
 import { randomKeys } from './random-keys.js';
-import { seededTest, seeds } from './seeds.js';
 import { appendOneByOne } from './speed.js';
 
 const KiB = 1024;

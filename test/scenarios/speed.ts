@@ -1,8 +1,8 @@
 // MIT 6.824, Speed3A and Speed3B: one client that waits for each answer is not made to wait for a tick.
 import assert from 'node:assert/strict';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
-import { Lab } from './lab.js';
 
 const APPENDS = 1_000;
 /** Two ways over the simulated network, and its disks. */

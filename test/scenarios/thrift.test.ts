@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
-import { Lab } from './lab.js';
+import { Lab } from '../support/simulated/lab.js';
 
 /** Returns how long it took. */
 function write(lab: Lab, leader: number): number {

@@ -6,9 +6,9 @@ import { BATCH_BYTES_EMPTY, COMMAND_HEADER_BYTES } from '../../ts/proto/command-
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../ts/proto/peer-frames.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
-import { readFrame } from '../kv/frames.js';
-import { Asker } from '../kv/simulation.js';
-import { Lab, type Proposal } from './lab.js';
+import { readFrame } from '../support/simulated/frames.js';
+import { Lab, type Proposal } from '../support/simulated/lab.js';
+import { Asker } from '../support/simulated/simulation.js';
 
 const FOLLOWERS = 2;
 const EACH = 2 * FOLLOWERS; // one message to every follower, and the answers

@@ -1,8 +1,8 @@
 // MIT 6.824, part 2C: the tests on a network that loses one message in ten, delays the others, and reorders them.
 import assert from 'node:assert/strict';
-import type { Agreement } from './agreement.js';
-import { Lab, QUICK_ELECTIONS } from './lab.js';
-import { seededTest, seeds } from './seeds.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import type { Agreement } from '../support/simulated/agreement.js';
+import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(

@@ -4,8 +4,8 @@ import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { Watch } from '../../ts/client/key-value.js';
 import { NativeStateMachine } from '../../ts/storage/state-machine.js';
-import { seededTest, seeds } from './seeds.js';
-import { KEYS, ShardedStore } from './shards/store.js';
+import { seededTest, seeds } from '../support/seeds.js';
+import { KEYS, ShardedStore } from '../support/simulated/sharded-store.js';
 
 /** Fills until the store is closed. */
 function listen(watch: Watch<string, string>): string[] {

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client.js';
 import { Server } from '../../ts/server/server.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
-import { FRONTS, http } from './fronts.js';
-import { serve, stop, withServed } from './served.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { FRONTS, http } from '../support/http.js';
+import { serve, stop, withServed } from '../support/served-replica.js';
 
 for (const kind of FRONTS) {
   describe(`client over ${kind}`, { timeout: TEST_MS }, () => {

@@ -6,9 +6,9 @@ import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/
 import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
 import { ITEM_BYTES } from '../../ts/server/held.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
-import { TEST_MS } from '../embed/folder.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONTS, http, Messages, raw } from '../support/http.js';
 import { CLUSTER, FakeReplica, HELLO, work } from './fake-replica.js';
-import { FRONTS, http, Messages, raw } from './fronts.js';
 
 async function nextError(client: Messages): Promise<[string, number]> {
   const frame = await client.next();

@@ -7,8 +7,8 @@ import { SILENT } from '../../ts/base/logger.js';
 import type { Front, FrontOptions, FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
 import { HttpProblem } from '../../ts/server/http/problem.js';
-import { TEST_MS } from '../embed/folder.js';
-import { FRONT_OPTIONS, FRONTS, http, Messages, raw, signal } from './fronts.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONT_OPTIONS, FRONTS, http, Messages, raw, signal } from '../support/http.js';
 
 type Answer = (request: FrontRequest, response: FrontResponse) => void;
 

@@ -4,8 +4,8 @@ import { describe, test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
 import type { ConnectionEvents, Front, FrontConnection } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
-import { TEST_MS } from '../embed/folder.js';
-import { FRONT_OPTIONS, FRONTS, fronted, Messages, NO_EVENTS, signal } from './fronts.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONT_OPTIONS, FRONTS, fronted, Messages, NO_EVENTS, signal } from '../support/http.js';
 
 for (const kind of FRONTS) {
   const withFront = fronted(kind);

@@ -7,8 +7,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { SILENT } from '../../ts/base/logger.js';
 import type { FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
-import { TEST_MS } from '../embed/folder.js';
-import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from './fronts.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from '../support/http.js';
 
 test('auto chooses uWebSockets.js: it loads here', async () => {
   const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';
-import { TEST_MS } from '../embed/folder.js';
-import { FRONTS, http, httpJson, raw } from './fronts.js';
-import { withServed } from './served.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONTS, http, httpJson, raw } from '../support/http.js';
+import { withServed } from '../support/served-replica.js';
 
 interface Failure {
   readonly code: string;

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
-import { TEST_MS } from '../embed/folder.js';
-import { FRONTS, httpJson } from './fronts.js';
-import { withServed } from './served.js';
+import { TEST_MS } from '../support/directories.js';
+import { FRONTS, httpJson } from '../support/http.js';
+import { withServed } from '../support/served-replica.js';
 
 interface Told {
   readonly number: number;

@@ -4,9 +4,9 @@ import { on } from 'node:events';
 import { describe, test } from 'node:test';
 import { EventSource } from 'eventsource';
 import { Client } from '../../ts/client/client.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
-import { FRONTS, http, httpJson } from './fronts.js';
-import { serve, stop, withServed } from './served.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { FRONTS, http, httpJson } from '../support/http.js';
+import { serve, stop, withServed } from '../support/served-replica.js';
 
 /** Nothing waits for this. */
 const PATIENT = { drainMs: 10 * TEST_MS };

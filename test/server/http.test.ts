@@ -4,9 +4,9 @@ import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
-import { FRONTS, http, httpJson } from './fronts.js';
-import { withServed } from './served.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { FRONTS, http, httpJson } from '../support/http.js';
+import { withServed } from '../support/served-replica.js';
 
 interface Failure {
   readonly code: string;

@@ -5,7 +5,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
-import { FakeCluster } from '../client/fake-cluster.js';
+import { FakeCluster } from '../support/client/fake-cluster.js';
 
 function opened(): { cluster: FakeCluster; writer: IdempotentWriter } {
   const cluster = new FakeCluster();

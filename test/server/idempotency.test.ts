@@ -4,10 +4,10 @@ import { describe, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
-import { freePort } from '../cluster/ports.js';
-import { TEST_MS, withFolder } from '../embed/folder.js';
-import { FRONTS, type HttpAnswer, http, httpJson } from './fronts.js';
-import { serve, stop, withServed } from './served.js';
+import { TEST_MS, withFolder } from '../support/directories.js';
+import { FRONTS, type HttpAnswer, http, httpJson } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+import { serve, stop, withServed } from '../support/served-replica.js';
 
 interface Reply {
   readonly code?: string;

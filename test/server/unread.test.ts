@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { Unread } from '../../ts/server/unread.js';
-import { VirtualClock } from '../client/virtual-clock.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
 
 const nobody = (): void => assert.fail('nobody is cut off at once');
 

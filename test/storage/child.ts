@@ -1,7 +1,7 @@
 // A process of its own with an open storage: how it goes on and ends is the argument.
 import { Worker } from 'node:worker_threads';
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import { GROUP, Held, puts } from './support.js';
+import { GROUP, Held, puts } from '../support/storage.js';
 
 const [, , dir = '', how = ''] = process.argv;
 process.exitCode = COMMAND.put === 1 ? 0 : 99;

@@ -4,8 +4,8 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { forgetMemory, limitMemory, rotMemory, type Storage, type StorageOptions } from '../../ts/storage/index.js';
+import { folder, GROUP, Held, puts } from '../support/storage.js';
 import { refused } from './refused.js';
-import { folder, GROUP, Held, puts } from './support.js';
 
 const simulated = (
   memory: string,

@@ -7,7 +7,7 @@ import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { PEEK, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { folder, framed, GROUP, Held, puts } from './support.js';
+import { folder, framed, GROUP, Held, puts } from '../support/storage.js';
 
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 /** Of a replica: more than 32 bits. */

@@ -8,8 +8,8 @@ import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { MiB } from '../../ts/base/limits.js';
 import { openStorage, type Storage } from '../../ts/storage/index.js';
+import { folder, Held, puts, SMALL } from '../support/storage.js';
 import { refused } from './refused.js';
-import { folder, Held, puts, SMALL } from './support.js';
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 

@@ -10,8 +10,8 @@ import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../ts/proto/read-
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { INSPECTED, INSPECTED_NUMBERS, PEEK, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
+import { folder, framed, GROUP, Held, puts, scanRequest } from '../support/storage.js';
 import { refused } from './refused.js';
-import { folder, framed, GROUP, Held, puts, scanRequest } from './support.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 

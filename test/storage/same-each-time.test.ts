@@ -6,7 +6,7 @@ import { seededRandom } from '../../ts/base/random.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { u32At } from '../../ts/proto/integers.js';
 import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
-import { framed, Held, puts } from './support.js';
+import { framed, Held, puts } from '../support/storage.js';
 
 /** More than its cache holds. */
 const KEYS = 3_000;

@@ -15,8 +15,8 @@ import {
   type Snapshot,
   type Storage,
 } from '../../ts/storage/index.js';
+import { folder, GROUP, Held, puts, SMALL, scanRequest } from '../support/storage.js';
 import { refused } from './refused.js';
-import { folder, GROUP, Held, puts, SMALL, scanRequest } from './support.js';
 
 const CLUSTER = '0123456789abcdef0123456789abcdef';
 const CONF = Uint8Array.from([1, 2, 3, 4]);

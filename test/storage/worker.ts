@@ -1,7 +1,7 @@
 // A worker thread with a storage: opened by itself, or attached to the one of its parent.
 import { parentPort, workerData } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
-import { GROUP, Held, puts } from './support.js';
+import { GROUP, Held, puts } from '../support/storage.js';
 
 const { dir, how, token } = workerData as { dir?: string; how: string; token?: number };
 

@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
+import { folder, GROUP, Held, puts } from '../support/storage.js';
 import { refused } from './refused.js';
-import { folder, GROUP, Held, puts } from './support.js';
 
 function attach(token: number): Worker {
   return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, how: 'attached' } });

@@ -4,8 +4,8 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { loadTls } from '../../ts/tls/load.js';
-import { eraft } from '../cli/run.js';
-import { storesTest } from '../embed/stores.js';
+import { eraft } from '../support/cli.js';
+import { storesTest } from '../support/stores.js';
 
 storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
   const make = (name: string, issuer: string, ...extensions: string[]): string => {

@@ -12,9 +12,9 @@ import { httpGet } from '../../ts/cli/http-get.js';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { storesTest } from '../embed/stores.js';
-import { FRONTS } from '../server/fronts.js';
-import { ANYWHERE, ca, EXPIRED, inFiles, knock, ofClient, ofNode, THEIRS, until } from './certificates.js';
+import { ANYWHERE, ca, EXPIRED, inFiles, knock, ofClient, ofNode, THEIRS, until } from '../support/certificates.js';
+import { FRONTS } from '../support/http.js';
+import { storesTest } from '../support/stores.js';
 
 const DOORS = { listen: ANYWHERE, redis: ANYWHERE };
 const timeoutMs = 30_000;

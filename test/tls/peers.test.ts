@@ -12,9 +12,9 @@ import { encodeMembersRequest } from '../../ts/proto/members.js';
 import { encodeGuestFrame, numberPeerFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { freePort } from '../cluster/ports.js';
-import { storesTest } from '../embed/stores.js';
-import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, type Pems, THEIRS, until } from './certificates.js';
+import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, type Pems, THEIRS, until } from '../support/certificates.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const free = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 

@@ -4,11 +4,11 @@ import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
-import { eraft } from '../cli/run.js';
-import { freePort } from '../cluster/ports.js';
-import { Server } from '../cluster/server.js';
-import { withFolder } from '../embed/folder.js';
-import { knock, until } from './certificates.js';
+import { knock, until } from '../support/certificates.js';
+import { eraft } from '../support/cli.js';
+import { withFolder } from '../support/directories.js';
+import { freePort } from '../support/ports.js';
+import { Server } from '../support/server-process.js';
 
 const IDS = [1, 2, 3];
 

@@ -9,9 +9,6 @@ import { systemClock } from '../../ts/base/clock.js';
 import { Client } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { freePort } from '../cluster/ports.js';
-import { storesTest } from '../embed/stores.js';
-import { FRONTS } from '../server/fronts.js';
 import {
   ANYWHERE,
   ca,
@@ -24,7 +21,10 @@ import {
   servedAt,
   THEIRS,
   until,
-} from './certificates.js';
+} from '../support/certificates.js';
+import { FRONTS } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+import { storesTest } from '../support/stores.js';
 
 const BOTH = ca + THEIRS.cert;
 

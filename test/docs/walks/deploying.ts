@@ -1,8 +1,8 @@
 // The pages about the folder deploy/.
-import { tryDocker } from '../../deploy/docker.js';
-import { tryKubernetes } from '../../deploy/kubernetes.js';
-import { trySystemd } from '../../deploy/systemd.js';
-import { tryPrometheus } from '../../monitoring/prometheus.js';
+import { tryDocker } from './docker.js';
+import { tryKubernetes } from './kubernetes.js';
+import { tryPrometheus } from './prometheus.js';
+import { trySystemd } from './systemd.js';
 import type { Walks } from './walk.js';
 
 const SDK = `

@@ -27,7 +27,7 @@ import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, placeOf, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import { readResult, resultBatch, scanPage } from '../../proto/answers.js';
+import { readResult, resultBatch, scanPage } from '../../support/read-results.js';
 import { bufferOf, decoder, stream, type Target } from '../decoder.js';
 import { A, clientFrame, ID, inTable, jsonOf, M, textOf, UID, Z } from './forms.js';
 

@@ -1,5 +1,5 @@
 import { basename } from 'node:path';
-import { listFiles } from '../../checks/sources.js';
+import { listFiles } from '../../support/sources.js';
 import type { Target } from '../decoder.js';
 import { ACCESS } from './access.js';
 import { ANSWERS } from './answers.js';

@@ -10,8 +10,8 @@ import { madeOnce } from '../../../bench/lib/competitors.js';
 import { Workplace } from '../../../bench/lib/workplace.js';
 import { Store } from '../../../ts/index.js';
 import { COMMANDS } from '../../../ts/redis/dispatch.js';
-import { readText } from '../../checks/sources.js';
-import { freePort } from '../../cluster/ports.js';
+import { freePort } from '../../support/ports.js';
+import { readText } from '../../support/sources.js';
 import { DIFFERENCES } from './differences.js';
 
 const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];

@@ -3,7 +3,7 @@ import { WRITE_FRAME_HEADERS_AT } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 export const OWNER = { key: '1', nodes: [1, 2, 3] };
 export const HOME = { key: '7', nodes: [4, 5, 6] };

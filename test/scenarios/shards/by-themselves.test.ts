@@ -6,7 +6,7 @@ import { KiB, MiB } from '../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitLines } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const AFTER_MS = 1_200;
 const VALUE = randomBytes(8 * KiB);

@@ -1,7 +1,7 @@
 // MIT 6.824, part 4B: clients go on while nodes join, leave and lose their power, and shards move.
-import { seededTest, seeds } from '../seeds.js';
+import { seededTest, seeds } from '../../support/seeds.js';
+import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
-import { PATIENCE_MS, ShardedStore } from './store.js';
 
 const EXACT = 'each append is there once and in order, each read exact';
 const o = { timeoutMs: PATIENCE_MS };

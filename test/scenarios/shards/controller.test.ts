@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { statusTable } from '../../../ts/cli/commands/status.js';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import type { Client } from '../../../ts/client/client.js';
-import { PATIENCE_MS, ShardedStore } from './store.js';
+import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 
 /** Each shard's nodes, by its id. */
 function homes({ shards }: Configuration): ReadonlyMap<number, readonly number[]> {

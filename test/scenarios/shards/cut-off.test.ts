@@ -1,7 +1,7 @@
 // A node that led a shard is cut off from the other nodes, and not from the clients that know it as the leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 test('clients leave a former leader that is cut off from the others, however patient they are', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 3, splits: '369' });

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeBackupRequest } from '../../../ts/proto/backup-frames.js';
 import { FRAME } from '../../../ts/proto/frame.js';
-import { at, delayStep, many, repeat, scanned, THREE, threeShards } from './moments.js';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { at, delayStep, many, repeat, scanned, THREE, threeShards } from '../../support/simulated/snapshot-reads.js';
 
 test('a getMany does not close the scan that it has shared its cut with', async () => {
   await using store = await threeShards(5501);

@@ -6,10 +6,11 @@ import { replicaAt } from '../../../ts/host/shards/shard-members.js';
 import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
 import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
-import { codeOf } from '../../kv/frames.js';
-import { groupAt } from '../../kv/shards.js';
-import { Asker } from '../../kv/simulation.js';
 import { entriesOf } from '../../simulation/backup-file.js';
+import { codeOf } from '../../support/simulated/frames.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { groupAt } from '../../support/simulated/shards.js';
+import { Asker } from '../../support/simulated/simulation.js';
 import {
   at,
   backedUp,
@@ -23,8 +24,7 @@ import {
   THREE,
   threeShards,
   views,
-} from './moments.js';
-import { ShardedStore } from './store.js';
+} from '../../support/simulated/snapshot-reads.js';
 
 const shardOf = async (store: ShardedStore, n: number): Promise<number> => (await store.query()).shards[n - 1]?.id ?? 0;
 

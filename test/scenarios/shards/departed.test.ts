@@ -5,10 +5,10 @@ import type { Room } from '../../../ts/base/room.js';
 import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
-import { type Answer, readFrame } from '../../kv/frames.js';
-import { of } from '../../kv/shards.js';
-import { Asker } from '../../kv/simulation.js';
-import { ShardedStore } from './store.js';
+import { type Answer, readFrame } from '../../support/simulated/frames.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { of } from '../../support/simulated/shards.js';
+import { Asker } from '../../support/simulated/simulation.js';
 
 /** It reads no answers while it has no room. */
 class SlowReader extends Asker {

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { infoOf } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
+import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { CUT } from './cut.js';
 import { Ledger } from './ledger.js';
-import { KEYS, ShardedStore } from './store.js';
 
 test('JoinLeave: three nodes join, the three first ones leave and are shut down: everything is there', async () => {
   await using store = await ShardedStore.open({ seed: 4211, nodes: 3 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import type { Store } from '../../simulation/workload.js';
-import { KEYS, PATIENCE_MS, type ShardedStore } from './store.js';
+import { KEYS, PATIENCE_MS, type ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const OPTIONS = { timeoutMs: PATIENCE_MS };
 const THINK_MS = 100;

@@ -6,7 +6,7 @@ import { LocalLink } from '../../../ts/client/local-link.js';
 import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const SPLITS = '369';
 

@@ -2,8 +2,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
-import { at, checkStairs, climb, countSteps, many, repeat, THREE, threeShards, views } from './moments.js';
-import type { ShardedStore } from './store.js';
+import type { ShardedStore } from '../../support/simulated/sharded-store.js';
+import {
+  at,
+  checkStairs,
+  climb,
+  countSteps,
+  many,
+  repeat,
+  THREE,
+  threeShards,
+  views,
+} from '../../support/simulated/snapshot-reads.js';
 
 /** getMany, whose reads reach their shards one by one: `before[i]` happens before read i. */
 async function slowly(store: ShardedStore, keys: string[], before: (() => Promise<unknown>)[]) {

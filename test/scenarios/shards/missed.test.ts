@@ -1,9 +1,9 @@
 // MIT 6.824, part 4B: nodes that are away while shards move, several times.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { CUT } from './cut.js';
 import { Ledger } from './ledger.js';
-import { ShardedStore } from './store.js';
 
 /** The node has replicas of those shards that live there, and of no others. */
 async function isUpToDate(store: ShardedStore, node: number): Promise<void> {

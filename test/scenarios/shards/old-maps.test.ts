@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Store } from '../../simulation/workload.js';
-import { ShardedStore } from './store.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 async function keysFrom(kv: Store, gte: string): Promise<string[]> {
   const keys = [];

@@ -1,7 +1,7 @@
 // The link between two nodes is cut. Both still reach all others, and their clients.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KEYS, ShardedStore } from './store.js';
+import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const o = { timeoutMs: 20_000 };
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import { fillDisk } from '../../kv/simulation.js';
-import { KEYS, ShardedStore } from './store.js';
+import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
+import { fillDisk } from '../../support/simulated/simulation.js';
 
 for (const [full, lost] of [
   [[1, 2, 3], []],

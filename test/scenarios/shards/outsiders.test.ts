@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
-import { membersFrame, putFrame } from '../../kv/frames.js';
-import { groupAt, of } from '../../kv/shards.js';
-import { Asker } from '../../kv/simulation.js';
-import { ShardedStore } from './store.js';
+import { membersFrame, putFrame } from '../../support/simulated/frames.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { groupAt, of } from '../../support/simulated/shards.js';
+import { Asker } from '../../support/simulated/simulation.js';
 
 interface Place {
   readonly id: number;

@@ -1,8 +1,8 @@
 // MIT 6.824, part 4B, second challenge: what a change does not concern is served meanwhile, and what has arrived is served at once.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
-import { KEYS, PATIENCE_MS, ShardedStore } from './store.js';
 
 const o = { timeoutMs: PATIENCE_MS };
 const [LOST, KEPT] = [KEYS.slice(0, 5), KEYS.slice(5)];

@@ -1,6 +1,6 @@
 import { type History, HistoryRecorder, type Input, type Output } from '../../simulation/linearizability/index.js';
 import type { Store } from '../../simulation/workload.js';
-import { KEYS, PATIENCE_MS, type ShardedStore } from './store.js';
+import { KEYS, PATIENCE_MS, type ShardedStore } from '../../support/simulated/sharded-store.js';
 
 type Single = Input & { readonly op: 'get' | 'put' | 'append' };
 

@@ -1,10 +1,10 @@
 // Each shard counts its own revisions, and callers need not know that.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { readFrame } from '../../kv/frames.js';
-import { of } from '../../kv/shards.js';
-import { Asker } from '../../kv/simulation.js';
-import { ShardedStore } from './store.js';
+import { readFrame } from '../../support/simulated/frames.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { of } from '../../support/simulated/shards.js';
+import { Asker } from '../../support/simulated/simulation.js';
 
 test('a stale read with a revision of a busier shard is answered by every replica, with the latest write', async () => {
   await using store = await ShardedStore.open({ seed: 4701, nodes: 3, splits: '5' });

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
+import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
-import { KEYS, ShardedStore } from './store.js';
 
 const MANY = KEYS.flatMap((key) => KEYS.map((more) => key + more));
 const VALUE_BYTES = 20 * KiB;

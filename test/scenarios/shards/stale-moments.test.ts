@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
+import type { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { apart, holdUp, step } from './apart.js';
-import type { ShardedStore } from './store.js';
 
 const STALE = { consistency: 'stale' } as const;
 /** Two of these do not come back in one parcel. */

@@ -1,8 +1,8 @@
 // MIT 6.824, part 4B: shards that stay where they are, while nodes are gone.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
-import { KEYS, PATIENCE_MS, ShardedStore } from './store.js';
 
 test('StaticShards: without the nodes of half the shards the other half is served, and calls for the lost ones wait', async () => {
   await using store = await ShardedStore.open({ seed: 4201, nodes: 6 });

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
+import type { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { apart, HOME, holdUp, OWNER, place, step } from './apart.js';
-import type { ShardedStore } from './store.js';
 
 type Text = ShardedStore['text'];
 

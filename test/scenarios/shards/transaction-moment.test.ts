@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { stuckLines } from '../../../ts/doctor/splits.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
+import type { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { apart, HOME, holdUp, noLoans, shardOf, step } from './apart.js';
-import type { ShardedStore } from './store.js';
 
 test('a home that cannot commit answers nothing, and its successor does the transaction once', async () => {
   await using store = await apart(5301);

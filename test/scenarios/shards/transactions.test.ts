@@ -5,10 +5,10 @@ import { LIMITS } from '../../../ts/base/limits.js';
 import { FIRST_SHARD } from '../../../ts/cluster/atlas.js';
 import { COMMAND, loneCommandFrame } from '../../../ts/proto/command-batch.js';
 import { encodeWishes } from '../../../ts/proto/loans.js';
-import { Asker } from '../../kv/simulation.js';
 import type { Store } from '../../simulation/workload.js';
+import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { Asker } from '../../support/simulated/simulation.js';
 import { ANSWER_OF_OWNER, apart, HOME, holdUp, noLoans, OWNER, place, shardOf, step } from './apart.js';
-import { ShardedStore } from './store.js';
 
 const count = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(

@@ -1,10 +1,10 @@
 // MIT 6.824, part 4B: nodes join and leave while messages are lost and reordered, and connections of clients break.
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
-import { seededTest, seeds } from '../seeds.js';
+import { seededTest, seeds } from '../../support/seeds.js';
+import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 import { RandomKeys } from './random-keys.js';
-import { PATIENCE_MS, ShardedStore } from './store.js';
 
 const EXACT = 'each append is there once and in order, each read exact';
 const o = { timeoutMs: PATIENCE_MS };

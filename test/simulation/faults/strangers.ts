@@ -1,5 +1,5 @@
 import { stampSession } from '../../../ts/proto/command-batch.js';
-import { putFrame, SECRET } from '../../kv/frames.js';
+import { putFrame, SECRET } from '../../support/simulated/frames.js';
 import type { Fault } from './stage.js';
 
 const NOBODY = { alive: true, reply: () => undefined };

@@ -1,6 +1,6 @@
 import { FRAME } from '../../../ts/proto/frame.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import { type Answer, membersFrame, readAnswer } from '../../kv/frames.js';
+import { type Answer, membersFrame, readAnswer } from '../../support/simulated/frames.js';
 import type { Stage } from '../faults/stage.js';
 import type { Replica } from '../replica.js';
 

@@ -1,10 +1,10 @@
 // deploy/docker: a host of the lab stands for each container, with its variables, secrets, command and health check.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
-import { readText } from '../checks/sources.js';
-import type { Lab } from '../docs/lab.js';
-import { stopAll, type Take } from '../docs/walks/walk.js';
+import { readText } from '../../support/sources.js';
+import type { Lab } from '../lab.js';
 import { AS_ROOT, type Host, machineIn, quoted, tryCluster } from './hosts.js';
+import { stopAll, type Take } from './walk.js';
 
 const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
 const after = (start: string): string[] => DOCKERFILE.match(new RegExp(`(?<=^${start} ).*`, 'gm')) ?? [];

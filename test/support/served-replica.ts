@@ -2,7 +2,7 @@
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import type { FrontKind } from '../../ts/server/fronts/front.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
-import { withFolder } from '../embed/folder.js';
+import { withFolder } from './directories.js';
 
 export interface Served {
   readonly dir: string;

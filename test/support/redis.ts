@@ -6,7 +6,7 @@ import type { StoreEnvironment } from '../../ts/embed/store.js';
 import type { Store } from '../../ts/index.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { storesTest } from '../embed/stores.js';
+import { storesTest } from './stores.js';
 
 export const HOST = '127.0.0.1';
 

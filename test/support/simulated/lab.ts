@@ -4,15 +4,15 @@
 // server, `propose` writes at that very replica: nothing is forwarded, nothing is sent again. A crash is harder than
 // theirs: it is a power failure, and what was not synced is lost or torn.
 import assert from 'node:assert/strict';
-import type { PeerEvents } from '../../ts/host/peers/events.js';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
-import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
-import type { Message, RaftNode } from '../../ts/raft/index.js';
-import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { codeOf, putFrame, readFrame } from '../kv/frames.js';
-import { Asker, Simulation } from '../kv/simulation.js';
+import type { PeerEvents } from '../../../ts/host/peers/events.js';
+import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import type { Message, RaftNode } from '../../../ts/raft/index.js';
+import type { MemoryHub, MemoryNetwork } from '../../../ts/transport/memory-network.js';
 import { AgreedLog, type Place } from './agreed-log.js';
 import { Agreement, type AgreementOptions } from './agreement.js';
+import { codeOf, putFrame, readFrame } from './frames.js';
+import { Asker, Simulation } from './simulation.js';
 
 export interface LabOptions {
   readonly seed: number;

@@ -1,11 +1,11 @@
 // deploy/kubernetes: a host of the lab stands for each pod, with its variables, mounts, arguments and probes.
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
-import { readText } from '../checks/sources.js';
-import type { Lab, Machine } from '../docs/lab.js';
-import type { Take } from '../docs/walks/walk.js';
+import { readText } from '../../support/sources.js';
+import type { Lab, Machine } from '../lab.js';
 import { IMAGE } from './docker.js';
 import { type Host, machineIn, probe, quoted, start, tryCluster } from './hosts.js';
+import type { Take } from './walk.js';
 
 const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
   parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),

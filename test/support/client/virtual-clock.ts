@@ -1,5 +1,5 @@
 // Time that moves only when a test says so.
-import type { Clock, Timer } from '../../ts/base/clock.js';
+import type { Clock, Timer } from '../../../ts/base/clock.js';
 
 interface Alarm {
   readonly at: number;

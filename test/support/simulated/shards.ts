@@ -1,16 +1,16 @@
 // Shards of a simulated cluster, asked for and looked at.
 import assert from 'node:assert/strict';
-import type { Group } from '../../ts/host/group.js';
-import type { Pending } from '../../ts/kv/pending.js';
-import type { Requester } from '../../ts/kv/requester.js';
-import { decodeError } from '../../ts/proto/control-frames.js';
-import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import type { Group } from '../../../ts/host/group.js';
+import type { Pending } from '../../../ts/kv/pending.js';
+import type { Requester } from '../../../ts/kv/requester.js';
+import { decodeError } from '../../../ts/proto/control-frames.js';
+import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import {
   type Configuration,
   decodeConfiguration,
   encodePlacementRequest,
   type PlacementRequest,
-} from '../../ts/proto/placement.js';
+} from '../../../ts/proto/placement.js';
 import type { Simulation } from './simulation.js';
 
 /** Lets time pass, and promises go on, until `is` true. */

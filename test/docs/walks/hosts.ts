@@ -1,7 +1,7 @@
 // What all examples of deploy/ have in common: three hosts that run their command lines, and what such a cluster has to do.
 import assert from 'node:assert/strict';
-import { ROOT } from '../checks/sources.js';
-import type { Lab, Machine, Running } from '../docs/lab.js';
+import { ROOT } from '../../support/sources.js';
+import type { Lab, Machine, Running } from '../lab.js';
 
 export interface Host {
   readonly machine: Machine;

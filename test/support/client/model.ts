@@ -1,20 +1,20 @@
 // A replicated store as a client may observe it: one log, one map, the session table. Frames in, frames out.
 
-import { EraftError } from '../../ts/base/errors.js';
-import { LIMITS } from '../../ts/base/limits.js';
+import { EraftError } from '../../../ts/base/errors.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 import {
   COMMAND,
   COMMAND_FLAG,
   type DecodedCommand,
   decodeBatchHead,
   decodeCommands,
-} from '../../ts/proto/command-batch.js';
-import { decodeCloseView, encodeError, encodeStatusReply } from '../../ts/proto/control-frames.js';
-import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeBatchKind } from '../../ts/proto/loans.js';
-import { decodeReadHead, decodeReadKeys } from '../../ts/proto/read-batch.js';
-import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
-import { type EntryAnswer, type Result, readResult, resultBatch, scanPage } from '../proto/answers.js';
+} from '../../../ts/proto/command-batch.js';
+import { decodeCloseView, encodeError, encodeStatusReply } from '../../../ts/proto/control-frames.js';
+import { FRAME, frameBody, frameOf, readFrameHeader } from '../../../ts/proto/frame.js';
+import { decodeBatchKind } from '../../../ts/proto/loans.js';
+import { decodeReadHead, decodeReadKeys } from '../../../ts/proto/read-batch.js';
+import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
+import { type EntryAnswer, type Result, readResult, resultBatch, scanPage } from '../read-results.js';
 
 interface Stored {
   readonly key: Buffer;

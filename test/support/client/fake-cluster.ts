@@ -1,7 +1,7 @@
 // A store of several shards as a client may observe it: groups that split, and nodes that hear of it late.
-import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeBatchKeys, decodeBatchKind } from '../../ts/proto/loans.js';
-import { encodeShardMap, type ShardMap } from '../../ts/proto/shard-map.js';
+import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
+import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/loans.js';
+import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { type Applied, type Asked, Model } from './model.js';
 
 /** [first, end) as text; an empty end is the end. */

@@ -3,9 +3,9 @@ import { Redis } from 'ioredis';
 import type { Logger } from '../../ts/base/logger.js';
 import { Client, type ClientOptions, type Rights } from '../../ts/client.js';
 import type { ServeOptions, Store } from '../../ts/index.js';
-import { freePort } from '../cluster/ports.js';
-import { type Open, storesTest } from '../embed/stores.js';
-import { type HttpAnswer, http } from '../server/fronts.js';
+import { type HttpAnswer, http } from './http.js';
+import { freePort } from './ports.js';
+import { type Open, storesTest } from './stores.js';
 
 export const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };

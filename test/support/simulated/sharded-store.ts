@@ -10,12 +10,12 @@ import { SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
 import { Trace } from '../../../ts/simulation/trace.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { type Fate, isRaftFrame } from '../../../ts/transport/memory-network.js';
-import { joinBy } from '../../kv/members.js';
-import { until } from '../../kv/shards.js';
-import { Simulation } from '../../kv/simulation.js';
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/replica.js';
 import type { Store } from '../../simulation/workload.js';
+import { joinBy } from './members.js';
+import { until } from './shards.js';
+import { Simulation } from './simulation.js';
 
 export interface ShardedOptions {
   readonly seed: number;

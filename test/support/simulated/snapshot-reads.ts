@@ -8,7 +8,7 @@ import type { CutStep } from '../../../ts/proto/cut-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { entriesOf } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
-import { PATIENCE_MS, type ShardedOptions, ShardedStore } from './store.js';
+import { PATIENCE_MS, type ShardedOptions, ShardedStore } from './sharded-store.js';
 
 /** Key `n` is in a shard that node `n` leads, and is '0' at first. */
 export const THREE = ['1', '2', '3'];

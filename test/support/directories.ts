@@ -20,7 +20,7 @@ export async function withFolder(body: (dir: string) => Promise<void>): Promise<
   }
 }
 
-const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
+const CHILD = fileURLToPath(new URL('./store-child.js', import.meta.url));
 
 /** A process that runs one part of child.ts on a folder. */
 export class Child {

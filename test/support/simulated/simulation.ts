@@ -1,12 +1,12 @@
 // A cluster of the simulator, driven by a test step by step, and one who asks it with frames of its own.
 
 import { createHash, type Hash } from 'node:crypto';
-import { seededRandom } from '../../ts/base/random.js';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
-import type { Requester } from '../../ts/kv/requester.js';
-import { Cluster } from '../simulation/cluster.js';
-import type { Replica } from '../simulation/replica.js';
-import { Watch } from '../simulation/watch.js';
+import { seededRandom } from '../../../ts/base/random.js';
+import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import type { Requester } from '../../../ts/kv/requester.js';
+import { Cluster } from '../../simulation/cluster.js';
+import type { Replica } from '../../simulation/replica.js';
+import { Watch } from '../../simulation/watch.js';
 import { type Answer, readAnswer } from './frames.js';
 
 export interface SimulationOptions {

@@ -1,7 +1,7 @@
 import { test } from 'node:test';
 import type { StoreEnvironment } from '../../ts/embed/store.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
-import { TEST_MS, withFolder } from './folder.js';
+import { TEST_MS, withFolder } from './directories.js';
 
 export type Open = (options?: Partial<StoreOptions>, environment?: StoreEnvironment) => Promise<Store>;
 

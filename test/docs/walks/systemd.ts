@@ -1,8 +1,8 @@
 // deploy/systemd: the unit is judged by systemd-analyze, and its command line is run without systemd.
-import { readText } from '../checks/sources.js';
-import type { Lab } from '../docs/lab.js';
-import { stopAll, type Take } from '../docs/walks/walk.js';
+import { readText } from '../../support/sources.js';
+import type { Lab } from '../lab.js';
 import { type Host, machineIn, tryCluster } from './hosts.js';
+import { stopAll, type Take } from './walk.js';
 
 const UNIT = 'deploy/systemd/eraft.service';
 

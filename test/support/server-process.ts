@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { cleanEnvironment, MAIN } from '../cli/run.js';
+import { cleanEnvironment, MAIN } from './cli.js';
 
 /** Which program runs, and what is added to its environment. */
 export interface Launch {

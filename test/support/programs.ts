@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { ROOT } from '../checks/sources.js';
+import { ROOT } from './sources.js';
 
 /** Where `npm test` puts Prometheus and promtool, if the machine has none. */
 export const { PROGRAMS }: { PROGRAMS: string } = await import(

@@ -1,5 +1,5 @@
 // Client frames as a client would make them, and answers as it would read them.
-import type { EraftError } from '../../ts/base/errors.js';
+import type { EraftError } from '../../../ts/base/errors.js';
 import {
   COMMAND,
   CommandScratch,
@@ -8,17 +8,17 @@ import {
   stampSession,
   WRITE_FRAME_HEADERS_AT,
   writeFrameDataAt,
-} from '../../ts/proto/command-batch.js';
-import { decodeError } from '../../ts/proto/control-frames.js';
-import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
+} from '../../../ts/proto/command-batch.js';
+import { decodeError } from '../../../ts/proto/control-frames.js';
+import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import {
   decodeMembersReply,
   encodeMembersRequest,
   type MembersReply,
   type MembersRequest,
-} from '../../ts/proto/members.js';
-import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
-import { ResultReader } from '../../ts/proto/result-batch.js';
+} from '../../../ts/proto/members.js';
+import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../../ts/proto/read-batch.js';
+import { ResultReader } from '../../../ts/proto/result-batch.js';
 
 /** Of all sessions that tests open with frames of their own. */
 export const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);

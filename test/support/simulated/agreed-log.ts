@@ -1,7 +1,7 @@
 // What the replicas of a scenario have in their logs, and what they have agreed upon: seen at the border of the storage.
 import assert from 'node:assert/strict';
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
-import { RECORD_HEADER_BYTES, type Storage } from '../../ts/storage/index.js';
+import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
+import { RECORD_HEADER_BYTES, type Storage } from '../../../ts/storage/index.js';
 
 /** A record: index and term name it, in every log and at any time. */
 export interface Place {

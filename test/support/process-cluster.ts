@@ -8,12 +8,12 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Client, type ClientOptions } from '../../ts/client.js';
 import type { ReplicaStatus } from '../../ts/kv/status/status.js';
+import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
-import { LinkProxy } from './proxy.js';
 
 /** The program of this version. */
 export const EXECUTABLE = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
-const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/cluster/disk-faults.c', import.meta.url));
+const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/support/disk-faults.c', import.meta.url));
 
 const START_ATTEMPTS_MAX = 20;
 

@@ -1,12 +1,12 @@
 // A real Prometheus reads a real cluster, with the files of deploy/: every query has data, and alerts follow what happens.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
-import { readText } from '../checks/sources.js';
-import { machineIn, quoted } from '../deploy/hosts.js';
-import type { Lab, Machine, Running } from '../docs/lab.js';
-import { PEERS, type Take } from '../docs/walks/walk.js';
-import { PROGRAMS } from './programs.js';
-import { until } from './until.js';
+import { PROGRAMS } from '../../support/programs.js';
+import { readText } from '../../support/sources.js';
+import { until } from '../../support/until.js';
+import type { Lab, Machine, Running } from '../lab.js';
+import { machineIn, quoted } from './hosts.js';
+import { PEERS, type Take } from './walk.js';
 
 const API = 'http://127.0.0.1:9090/api/v1';
 const CURL = 'curl --cacert eraft-certs/ca.crt';

@@ -1,9 +1,9 @@
 // Changes of members in virtual time.
 import assert from 'node:assert/strict';
-import { BUILD } from '../../ts/base/version.js';
-import { joinedOf } from '../../ts/embed/joining.js';
-import type { Joined, Newcomer } from '../../ts/kv/replica.js';
-import type { MembersReply, MembersRequest } from '../../ts/proto/members.js';
+import { BUILD } from '../../../ts/base/version.js';
+import { joinedOf } from '../../../ts/embed/joining.js';
+import type { Joined, Newcomer } from '../../../ts/kv/replica.js';
+import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js';
 import { codeOf, membersFrame } from './frames.js';
 import type { Asker, Simulation } from './simulation.js';
 

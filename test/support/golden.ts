@@ -1,0 +1,58 @@
+// Golden files: expected text that is regenerated, not edited, when the wording of a message changes.
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, relative } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { ROOT } from './sources.js';
+
+/** Set by `npm test -- --update`: golden files and Raft transcripts are rewritten instead of compared. */
+export const UPDATE_GOLDEN = process.env.ERAFT_UPDATE_GOLDEN === '1';
+
+/** Asserts that `text` equals the section called `label`. Labels are single lines, and unique within a test file. */
+export type AssertGolden = (label: string, text: string) => void;
+
+/**
+ * Returns the assertion for the golden file of a test file: `foo.golden`, next to `foo.test.ts`.
+ *
+ * Use it only where no code or value identifies the behaviour, and assert the code as well. Temporary directories and
+ * the ports of addresses are masked; the caller masks any other part of the text that varies between runs.
+ *
+ * @example
+ * const assertGolden = goldenFile(import.meta.url);
+ * assertGolden('restore from a pipe', ran.stderr);
+ */
+export function goldenFile(testModuleUrl: string): AssertGolden {
+  const test = relative(join(ROOT, 'build'), fileURLToPath(testModuleUrl));
+  const path = join(ROOT, test.replace(/(\.test)?\.js$/, '.golden'));
+  const sections = parse(existsSync(path) ? readFileSync(path, 'utf8') : '');
+  const updated = new Set<string>();
+  return (label, text) => {
+    const actual = mask(text).trimEnd();
+    // A label that is used twice is rewritten only once, so that text that varies fails during the update.
+    if (UPDATE_GOLDEN && !updated.has(label)) {
+      updated.add(label);
+      writeFileSync(path, format(sections.set(label, actual)));
+    }
+    const expected = sections.get(label);
+    if (actual === expected) return;
+    const hint = `If the change is intended, run: npm test -- ${test.replace(/\.js$/, '')} --update`;
+    const message = `"${label}" differs from ${relative(ROOT, path)}. ${hint}\nexpected: ${expected}\nactual:   ${actual}`;
+    throw new assert.AssertionError({ message, actual, expected, operator: 'strictEqual' });
+  };
+}
+
+function mask(text: string): string {
+  const temporary = new RegExp(`${tmpdir().replaceAll(/\W/g, '\\$&')}/eraft-[\\w-]+`, 'g');
+  return text.replaceAll(temporary, '<tmp>').replaceAll(/(\d+\.\d+\.\d+\.\d+|localhost|\]):\d+/g, '$1:<port>');
+}
+
+function parse(text: string): Map<string, string> {
+  const sections = text.split(/^=== /m).slice(1);
+  return new Map(sections.map((each) => [each.split('\n', 1)[0] ?? '', each.slice(each.indexOf('\n') + 1).trimEnd()]));
+}
+
+function format(sections: ReadonlyMap<string, string>): string {
+  const labels = [...sections.keys()].sort();
+  return labels.map((label) => `=== ${label}\n${sections.get(label)}\n`).join('\n');
+}
