@@ -1,4 +1,4 @@
-// page/: what every node serves at /. Preact draws it, uPlot its charts; scripts/bootstrap/page.mjs bundles it.
+// page/: what every node serves at /. Preact draws it, uPlot its charts; scripts/build.mjs bundles it.
 //
 // In:   the HTTP interface of its own node, as any other caller has it.
 // Not:  what counts as wrong (ts/doctor), who may do what (the server), markup made of strings (the policy in ts/server/http/page.ts forbids it).

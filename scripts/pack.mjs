@@ -8,7 +8,7 @@ import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync
 import { basename, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { NapiCli } from '@napi-rs/cli';
-import { ADDON, BUILD, ROOT } from './bootstrap/paths.mjs';
+import { ADDON, BUILD, ROOT } from './lib/paths.mjs';
 
 /** Packs the package in `folder` as it is. Returns the path of the file. */
 function pack(folder, out) {
@@ -41,7 +41,7 @@ export async function packAll(out) {
     const files = [];
     for (const [folder, { main }] of manifests) {
       if (main !== basename(ADDON)) continue; // of another machine
-      copyFileSync(ADDON, join(folder, main));
+      copyFileSync(join(ROOT, ADDON), join(folder, main));
       files.push(pack(folder, out));
     }
     // The list of files is npm's: packed once, taken apart, and packed again with another manifest.
@@ -58,7 +58,6 @@ export async function packAll(out) {
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  execFileSync(process.execPath, [join(ROOT, 'scripts/bootstrap.mjs'), 'build'], { stdio: 'inherit' });
   const files = await packAll(resolve(process.argv[2] ?? join(BUILD, 'packages')));
   process.stdout.write(`${files.join('\n')}\n`);
 }

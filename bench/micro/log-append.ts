@@ -1,7 +1,7 @@
 // The log's writer beside a bare loop of write and sync: both in Rust, in one process, in turns (native/core/examples).
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { BenchError } from '../lib/errors.js';
 import { ratio } from '../lib/report.js';
 import { medianOfEach } from '../lib/rounds.js';
@@ -77,26 +77,16 @@ export function logRow(mode: LogMode, recordBytes: number, output: string): LogR
   return { subject: 'log', mode, recordBytes, bare, ...more, log, logLone: of('log-lone'), ratio: compared };
 }
 
-/** Compiles what measures. @returns the program */
+/** Compiles the Rust program that takes the measurements, and returns its path. */
 export async function buildLogAppend(): Promise<string> {
-  const load = (name: string): Promise<unknown> =>
-    import(new URL(`scripts/bootstrap/${name}.mjs`, `file://${ROOT}`).href);
-  const paths = (await load('paths')) as { readonly TARGET: string; cargoEnvironment(): NodeJS.ProcessEnv };
-  const { run } = (await load('run')) as {
-    run(command: string, args: readonly string[], options: object): Promise<string>;
-  };
-  const { withTargetLock } = (await load('steps')) as {
-    withTargetLock(progress: { line(text: string): void }, work: () => Promise<string>): Promise<string>;
-  };
-  const args = ['build', '--release', '--locked', '-p', 'eraft-core', '--example', EXAMPLE];
-  const progress = { line: (text: string) => void process.stderr.write(`${text}\n`) };
+  const { run } = await import(pathToFileURL(join(ROOT, 'scripts/lib/commands.mjs')).href);
   try {
-    await withTargetLock(progress, () => run('cargo', args, { cwd: ROOT, env: paths.cargoEnvironment() }));
+    await run('cargo', ['build', '--release', '--locked', '-p', 'eraft-core', '--example', EXAMPLE]);
   } catch (error) {
     const { message, output = '' } = error as Error & { output?: string };
     throw new BenchError(`cannot compile ${EXAMPLE}: ${message}\n${output}`);
   }
-  return join(paths.TARGET, 'release/examples', EXAMPLE);
+  return join(ROOT, 'target/release/examples', EXAMPLE);
 }
 
 export async function measureLogAppend(

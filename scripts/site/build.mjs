@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import Eleventy from '@11ty/eleventy';
-import { ROOT } from '../bootstrap/paths.mjs';
+import { ROOT } from '../lib/paths.mjs';
 import { readPages, readParts } from './pages.mjs';
 
 const SITE = 'build/site';

@@ -1,7 +1,7 @@
 // What the site is made of: the table of contents, and all that links lead to from there. Paths are those of the clone.
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, dirname, extname, join, relative } from 'node:path';
-import { ROOT } from '../bootstrap/paths.mjs';
+import { ROOT } from '../lib/paths.mjs';
 import { render } from './markdown.mjs';
 
 const CONTENTS = 'docs/README.md';

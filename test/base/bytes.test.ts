@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
 import {
   byteLength,
   compareBytes,
@@ -13,9 +12,7 @@ import {
   prefixEnd,
   successor,
 } from '../../ts/base/bytes.js';
-
-const seed = process.env.ERAFT_SEED;
-const runs = seed === undefined ? {} : { seed: Number(seed) };
+import { fc } from '../support/fast-check.js';
 
 /** Few different bytes, 255 among them, so that ranges touch. */
 const small = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));
@@ -72,7 +69,7 @@ test('prefixEnd is the least string above every one with the prefix', () => {
       const inside = compareBytes(other, prefix) >= 0 && (end === undefined || compareBytes(other, end) < 0);
       assert.equal(inside, starts);
     }),
-    { numRuns: 2_000, ...runs },
+    { numRuns: 2_000 },
   );
 });
 
@@ -86,6 +83,6 @@ test('nothing of at most n bytes lies between a key and its successor', () => {
         assert.ok(compareBytes(other, key) <= 0 || compareBytes(other, next) >= 0);
       }
     }),
-    { numRuns: 2_000, ...runs },
+    { numRuns: 2_000 },
   );
 });

@@ -1,11 +1,8 @@
 // NumberMap beside a Map.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { NumberMap } from '../../ts/base/number-map.js';
-
-const seed = process.env.ERAFT_SEED;
-const runs = seed === undefined ? {} : { seed: Number(seed) };
+import { fc } from '../support/fast-check.js';
 
 /** Those that differ in their upper bits alone want the same slot. */
 const key = fc.tuple(fc.nat(20), fc.nat(3)).map(([low, high]) => low + high * 2 ** 32);
@@ -26,7 +23,6 @@ test('it holds what a Map holds, in the same order', () => {
       assert.deepEqual(map.entries(), [...model]);
       assert.deepEqual(new Set(map.keysWhere(() => true)), new Set(model.keys()));
     }),
-    runs,
   );
 });
 

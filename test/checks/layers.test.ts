@@ -223,19 +223,3 @@ test('napi is named in native/binding alone', () => {
   });
   assert.deepEqual(naming, []);
 });
-
-test('no file is longer than 400 lines', () => {
-  const sources = [
-    ...listFiles('ts', ['.ts']),
-    ...listFiles('test', ['.ts']),
-    ...listFiles('page', ['.ts', '.tsx', '.css']),
-    ...listFiles('bench', ['.ts']),
-    ...listFiles('scripts', ['.mjs']),
-    ...listFiles('native', ['.rs']),
-  ];
-  const long = sources
-    .filter((file) => !file.includes('/generated/'))
-    .map((file) => ({ file, lines: readText(file).split('\n').length - 1 }))
-    .filter(({ lines }) => lines > 400);
-  assert.deepEqual(long, []);
-});

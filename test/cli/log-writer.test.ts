@@ -61,7 +61,7 @@ async function talk(stderr: 'pipe' | number): Promise<number> {
 
 test('a pipe that nobody reads', async () => assert.ok((await talk('pipe')) > 1_000));
 
-test('a file on a full disk', { skip: process.platform !== 'linux' }, async () => {
+test('a file on a full disk', { skip: process.platform !== 'linux' && 'needs Linux' }, async () => {
   const full = openSync('/dev/full', 'w');
   assert.ok((await talk(full)) > 10_000);
   closeSync(full);

@@ -9,7 +9,9 @@ import { withFolder } from '../support/directories.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 
-test('a process that has one processor has none to spare', { skip: process.platform !== 'linux' }, () => {
+test('a process that has one processor has none to spare', {
+  skip: process.platform !== 'linux' && 'needs Linux',
+}, () => {
   const [, first = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
   const script = `console.log((await import('${NATIVE}')).loadScheduler().hasProcessorsToSpare())`;
   const said = execFileSync('taskset', ['-c', first, process.execPath, '--input-type=module', '-e', script]);

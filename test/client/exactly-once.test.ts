@@ -10,10 +10,10 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import type { Written } from '../../ts/client/key-value.js';
+import { consecutiveSeeds } from '../support/seeds.js';
 import { bench, type Watched, watch } from './fake-link.js';
 
-const SEEDS =
-  process.env.ERAFT_SEED === undefined ? Array.from({ length: 60 }, (_, i) => i + 1) : [Number(process.env.ERAFT_SEED)];
+const SEEDS = consecutiveSeeds(60);
 
 const CERTAIN = [
   'ERAFT_NOT_LEADER',
@@ -97,10 +97,6 @@ function check(made: readonly Made[], applied: readonly { readonly key: string; 
 
 for (const seed of SEEDS) {
   test(`every write is applied as its caller was told, seed ${seed}`, async () => {
-    try {
-      await run(seed);
-    } catch (cause) {
-      throw new Error(`replay: ERAFT_SEED=${seed} node --test build/test/client/exactly-once.test.js`, { cause });
-    }
+    await run(seed);
   });
 }

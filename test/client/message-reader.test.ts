@@ -1,8 +1,8 @@
 // The reader of WebSocket messages: any cut of the stream gives the same messages, and nothing that is none.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { MessageReader, OPCODE, WebSocketViolation } from '../../ts/client/network/message-reader.js';
+import { fc } from '../support/fast-check.js';
 
 type Told = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
 

@@ -1,12 +1,12 @@
 // Scans: ranges, pages, pinned views.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { compareBytes } from '../../ts/base/bytes.js';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ScanOptions } from '../../ts/client/key-value.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
+import { fc } from '../support/fast-check.js';
 import { type Bench, bench } from './fake-link.js';
 
 const KEYS = ['a', 'b', 'b1', 'b2', 'c', '\u{10ffff}'];
@@ -240,6 +240,5 @@ test('any range on any keys is what the same range is on a sorted array', async 
       );
     },
   );
-  const seed = process.env.ERAFT_SEED;
-  await fc.assert(property, { numRuns: 150, ...(seed === undefined ? {} : { seed: Number(seed) }) });
+  await fc.assert(property, { numRuns: 150 });
 });

@@ -14,12 +14,10 @@ import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeBatchKind } from '../../ts/proto/loans.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import type { Applied } from '../support/client/model.js';
+import { consecutiveSeeds } from '../support/seeds.js';
 import { type Bench, benchOf, type Watched, watch } from './fake-link.js';
 
-const SEEDS =
-  process.env.ERAFT_SEED === undefined
-    ? Array.from({ length: 100 }, (_, i) => i + 1)
-    : [Number(process.env.ERAFT_SEED)];
+const SEEDS = consecutiveSeeds(100);
 
 const CERTAIN = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OVERLOADED'] as const;
 const DOUBTFUL = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as const;
@@ -190,13 +188,9 @@ function check(made: readonly Made[], applied: readonly Applied[]): void {
 
 for (const seed of SEEDS) {
   test(`writes to a key keep their order, and happen once, while shards split, seed ${seed}`, async () => {
-    try {
-      const history = new History(seed);
-      await history.run();
-      check(history.made, history.bench.model.applied);
-      for (const scan of history.scans) assert.equal(scan.state, 'fulfilled', String(scan.error));
-    } catch (cause) {
-      throw new Error(`replay: ERAFT_SEED=${seed} node --test build/test/client/shards-random.test.js`, { cause });
-    }
+    const history = new History(seed);
+    await history.run();
+    check(history.made, history.bench.model.applied);
+    for (const scan of history.scans) assert.equal(scan.state, 'fulfilled', String(scan.error));
   });
 }

@@ -8,11 +8,10 @@ import { Chance } from '../../ts/simulation/chance.js';
 import { checkHistory, explain, HistoryRecorder } from '../simulation/linearizability/index.js';
 import { Workload } from '../simulation/workload.js';
 import { ProcessCluster } from '../support/process-cluster.js';
+import { SEED } from '../support/seeds.js';
 import { RecordedCallers } from './recorded-callers.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;
-const SEED = Number(process.env.ERAFT_SEED ?? Math.floor(Math.random() * 2 ** 31));
-const REPLAY = `ERAFT_SEED=${SEED} node --enable-source-maps --test build/test/cluster/nemesis.test.js`;
 
 test(`${ROUNDS} times a replica is killed or stopped: every history is linearizable; ERAFT_SEED=${SEED}`, async () => {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
@@ -43,7 +42,7 @@ test(`${ROUNDS} times a replica is killed or stopped: every history is lineariza
   } catch (error) {
     const file = join(tmpdir(), `eraft-nemesis-${SEED}.ndjson`);
     writeFileSync(file, lines.join(''));
-    process.stderr.write(`the history is in ${file}; the same choices again: ${REPLAY}\n`);
+    process.stderr.write(`the history is in ${file}\n`);
     for (const id of cluster.ids) process.stderr.write(`--- replica ${id}\n${cluster.log(id).slice(-4_000)}\n`);
     throw error;
   } finally {

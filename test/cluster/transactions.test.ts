@@ -14,9 +14,9 @@ import { ACCOUNTS, PLACES, sumByGetMany, sumByScan, type Text, transfer } from '
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { ProcessCluster } from '../support/process-cluster.js';
+import { SEED } from '../support/seeds.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
-const SEED = Number(process.env.ERAFT_SEED ?? Math.floor(Math.random() * 2 ** 31));
 const TELLER = fileURLToPath(new URL('./dying-teller.js', import.meta.url));
 const FIRST_SPLITS = ['d', 'h'];
 

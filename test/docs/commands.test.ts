@@ -37,7 +37,7 @@ async function walk(path: string, snippets: readonly Snippet[]): Promise<void> {
   assert.ok(untried.length === 0, `nothing runs this; add it to test/docs/walks:\n${untried.join('\n')}`);
 }
 
-describe('a reader does what it says', { concurrency: 3, skip: process.platform !== 'linux' }, () => {
+describe('a reader does what it says', { concurrency: 3 }, () => {
   for (const [path, snippets] of SNIPPETS) test(path, () => walk(path, snippets));
 });
 

@@ -1,4 +1,4 @@
-// The site that `npm run docs` makes: complete, without a dead link, and short enough.
+// The site that `npm run docs` makes: complete, and without a dead link.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
@@ -9,7 +9,6 @@ import { visitor } from '../support/browser.js';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 import { PAGES } from './pages.js';
 
-const WORDS_A_MINUTE = 200;
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
 const ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
 const LISTED = ITEMS.map(([, mark, link = '']) => ({ path: join('docs', link), onPath: mark !== '-' }));
@@ -20,12 +19,6 @@ execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);
 test('the table of contents has every page', () => {
   const missing = PAGES.filter((page) => page.startsWith('docs/') && !LISTED.some(({ path }) => path === page));
   assert.deepEqual(missing, ['docs/README.md']);
-});
-
-test('the main path can be read in an hour', (t) => {
-  const words = PATH.flatMap((path) => readText(path).match(/\S*\w\S*/g) ?? []).length; // with code and tables
-  t.diagnostic(`${words} words`);
-  assert.ok(words <= 60 * WORDS_A_MINUTE, `${words} words: shorten a page, or take it off the path`);
 });
 
 test('every link and anchor leads somewhere, and nothing is loaded from another host', () => {

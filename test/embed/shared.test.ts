@@ -1,6 +1,5 @@
 // Stores that share a folder, within one process. Deaths and exits: shared-processes.test.ts.
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { readdir, rename, rm, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
@@ -11,6 +10,7 @@ import { rehearse } from '../../ts/embed/shared/rehearsal.js';
 import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
 import { freePort } from '../support/ports.js';
+import { seededBytes } from '../support/seeds.js';
 import { storesTest } from '../support/stores.js';
 
 const shared = true;
@@ -49,7 +49,7 @@ storesTest('a store that does not hold the folder can do the same', async (open)
   const [holder, other] = [await open({ shared }), await open({ shared })];
   await other.ready();
   for (const fact of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(other[fact], holder[fact]);
-  const value = randomBytes(1 << 20);
+  const value = seededBytes(1 << 20);
   await other.put('large', value);
   const reads = Array.from({ length: 24 }, () => other.get('large')); // more than may be unread
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));

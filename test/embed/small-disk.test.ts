@@ -10,9 +10,7 @@ import { promisify } from 'node:util';
 
 const CHILD = fileURLToPath(new URL('./small-disk.js', import.meta.url));
 
-const supported = process.platform === 'linux';
-
-test('reads go on while the disk is full, and writes when it is not any more', { skip: !supported }, async () => {
+test('reads go on while the disk is full, and writes when it is not any more', async () => {
   const disk = mkdtempSync(join(tmpdir(), 'eraft-disk-'));
   // A mount that nobody else sees, and that ends with the process.
   const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1"';

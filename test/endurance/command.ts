@@ -1,6 +1,7 @@
 // npm run test:endurance -- [--minutes 120] [--seed N]
 import { parseArgs } from 'node:util';
 import { amountOf, judge } from '../../bench/soak/verdict.js';
+import { SEED } from '../support/seeds.js';
 import { endure } from './endurance.js';
 
 /** Long enough for clients to leave a silent node, and for its shards to be far behind. */
@@ -9,7 +10,7 @@ const FAULT_MS_MAX = 30_000;
 const DESCRIPTORS_SLACK = 32;
 
 const { values } = parseArgs({ options: { minutes: { type: 'string', default: '120' }, seed: { type: 'string' } } });
-const seed = Number(values.seed ?? Date.now() % 1_000_000);
+const seed = Number(values.seed ?? SEED);
 const minutes = Number(values.minutes);
 const tell = (line: string): void => void process.stdout.write(`${line}\n`);
 

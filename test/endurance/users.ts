@@ -1,11 +1,11 @@
 // Programs that use the store without a pause. Each knows what it must be answered, and none expects any error.
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Client } from '../../ts/client.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import { PLACES, sumByGetMany, type Text, transfer } from '../support/bank.js';
+import { seededBytes } from '../support/seeds.js';
 
 /** Each begins a shard. */
 export const SHARDS = PLACES.slice(0, 8);
@@ -159,7 +159,7 @@ export class Users {
   async #bulk(kv: Text): Promise<void> {
     const writes = Array.from({ length: BULK_AT_ONCE }, () => {
       const n = this.#chance.below(BULK_KEYS);
-      return kv.put(`${SHARDS[n % SHARDS.length]}/bulk/${n}`, randomBytes(1_024).toString('hex'));
+      return kv.put(`${SHARDS[n % SHARDS.length]}/bulk/${n}`, seededBytes(1_024, n).toString('hex'));
     });
     await Promise.all(writes);
   }

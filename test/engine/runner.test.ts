@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { LocalLink } from '../../ts/client/local-link.js';
 import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
 import { Rows } from '../../ts/engine/rows.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
+import { fc } from '../support/fast-check.js';
 import { gate, List } from './machines.js';
 import { Place, QUICK, threePeers } from './place.js';
 

@@ -1,14 +1,15 @@
 // Each decoder of TypeScript for a moment; and the fuzzer itself, against decoders with a defect.
 import assert from 'node:assert/strict';
-import { randomInt, X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { issue, makeAuthority } from '../../ts/cli/authority.js';
 import { materialOf } from '../../ts/tls/material.js';
+import { SEED } from '../support/seeds.js';
 import { type Decoder, stream, withCode } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
-const plan = { seed: Number(process.env.ERAFT_SEED ?? randomInt(2 ** 30)), executions: 2_000, examineEvery: 1 };
+const plan = { seed: SEED, executions: 2_000, examineEvery: 1 };
 
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
   test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {

@@ -1,7 +1,7 @@
 // fast-check draws walks: an input of the corpus, and edits. An edit is kept if the decoder accepts it, so inputs get far from their
 // sample. A walk that fails is shrunk to the edits that matter.
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import { fc } from '../support/fast-check.js';
 import { bufferOf, type Decoder, examine, FINDINGS, withCode } from './decoder.js';
 import { edited } from './edits.js';
 

@@ -4,9 +4,19 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { pathToFileURL } from 'node:url';
+import { ROOT } from '../support/sources.js';
 import type { Outcome, Run } from './outcome.js';
 
 const INPUT_BYTES_MAX = 1024;
+
+/** Compiles native/fuzz with coverage instrumentation, and returns the directory that has a program for each target. */
+export async function buildFuzzers(): Promise<string> {
+  const { run } = await import(pathToFileURL(join(ROOT, 'scripts/lib/commands.mjs')).href);
+  const args = ['build', '--release', '--locked', '--workspace', '--bins', '--features', 'eraft-fuzz/libfuzzer'];
+  await run('cargo', args, { show: true, env: { RUSTC_WORKSPACE_WRAPPER: join(ROOT, 'native/fuzz/instrument.sh') } });
+  return join(ROOT, 'target/release');
+}
 
 /** @param folder - has the program. What reaches new code is kept there for the next run, and so is what fails. */
 export async function runLibFuzzer({ target, seed, executions }: Run, folder: string): Promise<Outcome> {

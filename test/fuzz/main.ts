@@ -1,7 +1,7 @@
 // `npm run test:fuzz`: long runs, one target after the other.
-import { randomInt } from 'node:crypto';
 import { parseArgs } from 'node:util';
-import { runLibFuzzer } from './libfuzzer.js';
+import { SEED } from '../support/seeds.js';
+import { buildFuzzers, runLibFuzzer } from './libfuzzer.js';
 import { RUST_TARGETS, TARGETS } from './targets/index.js';
 import { runInThread } from './thread.js';
 
@@ -9,18 +9,18 @@ const ALL = [...Object.keys(TARGETS), ...RUST_TARGETS];
 const USAGE = `usage: npm run test:fuzz -- [--executions N] [--seed N] [TARGET…]
 
   --executions  of each target (default 1e6)
-  --seed        from 1 (default: a random one)
+  --seed        from 1 (default: ERAFT_SEED, or 1)
   TARGET        ${ALL.join(', ')} (default: all)
 `;
 
-/** @param buildRust - returns the folder with the programs. @returns the exit code */
-export async function main(args: string[], buildRust: () => Promise<string>): Promise<number> {
+/** @returns the exit code */
+async function main(args: string[]): Promise<number> {
   const { values, positionals } = parseArgs({
     args,
     strict: false,
     options: { executions: { type: 'string' }, seed: { type: 'string' } },
   });
-  const { executions: count = 1e6, seed: given = randomInt(1, 2 ** 30), ...unknown } = values;
+  const { executions: count = 1e6, seed: given = SEED, ...unknown } = values;
   const [executions, seed] = [Number(count), Number(given)];
   const targets = positionals.length > 0 ? positionals : ALL;
   const areNumbers = [executions, seed].every((each) => Number.isInteger(each) && each > 0 && each < 2 ** 31);
@@ -28,7 +28,7 @@ export async function main(args: string[], buildRust: () => Promise<string>): Pr
     process.stderr.write(USAGE);
     return 2;
   }
-  const folder = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildRust() : '';
+  const folder = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildFuzzers() : '';
   let code = 0;
   for (const target of targets) {
     const run = { target, seed, executions };
@@ -46,3 +46,5 @@ export async function main(args: string[], buildRust: () => Promise<string>): Pr
   }
   return code;
 }
+
+process.exitCode = await main(process.argv.slice(2));

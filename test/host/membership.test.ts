@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import type { Build } from '../../ts/base/feature-level.js';
 import { Membership } from '../../ts/host/members/membership.js';
 import { decodeGroupConf, encodeGroupConf, foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
+import { fc } from '../support/fast-check.js';
 
 const build: Build = {
   version: '1.3.0',

@@ -1,6 +1,7 @@
 // Bits rot in what a replica has acknowledged: it asks, follows, is given everything back, and only then counts again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { seeds } from '../support/seeds.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
@@ -17,9 +18,8 @@ function writeMany(sim: Simulation, asker: Asker, leader: number, count: number)
   }
 }
 
-const seeds = process.env.ERAFT_SEED === undefined ? [501, 502, 503, 504, 505, 506] : [Number(process.env.ERAFT_SEED)];
-for (const seed of seeds) {
-  test(`a damaged log is given back by the leader; ERAFT_SEED=${seed}`, async () => {
+for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
+  test(`a damaged log is given back by the leader; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const asker = new Asker(sim);
     const leader = sim.untilLeader();

@@ -1,13 +1,13 @@
 // Appends and reads of many clients while leaders die, disks lose what was not synced, and the network drops and cuts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { seeds } from '../support/seeds.js';
 import { codeOf, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
 
-const seeds = process.env.ERAFT_SEED === undefined ? [301, 302, 303, 304] : [Number(process.env.ERAFT_SEED)];
-for (const seed of seeds) {
-  test(`reads and appends are linearizable across leader changes, crashes and cuts; ERAFT_SEED=${seed}`, async () => {
+for (const seed of seeds(301, 302, 303, 304)) {
+  test(`reads and appends are linearizable across leader changes, crashes and cuts; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd', 'e'].map((name) => new MarkClient(sim, name));
     sim.untilLeader();

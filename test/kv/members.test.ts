@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MembersReply } from '../../ts/proto/members.js';
+import { seeds } from '../support/seeds.js';
 import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { change, join } from '../support/simulated/members.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
@@ -69,9 +70,8 @@ test('the first replica starts again as it was first started, also when others h
   sim.until(() => sim.node(1).service.role === 'follower' || sim.leader() === 1, 'it takes part');
 });
 
-const seeds = process.env.ERAFT_SEED === undefined ? [511, 512, 513, 514, 515, 516] : [Number(process.env.ERAFT_SEED)];
-for (const seed of seeds) {
-  test(`nothing is lost while members change under crashes and cuts; ERAFT_SEED=${seed}`, async () => {
+for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
+  test(`nothing is lost while members change under crashes and cuts; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd'].map((name) => new MarkClient(sim, name));
     const asker = new Asker(sim);

@@ -1,7 +1,6 @@
 // Who is woken by which change, against a plain search.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { Builder } from 'flatbuffers';
 import { Pending } from '../../ts/kv/pending.js';
 import { NOBODY } from '../../ts/kv/requester.js';
@@ -10,6 +9,7 @@ import { Stems } from '../../ts/kv/watches/stems.js';
 import { Watchers } from '../../ts/kv/watches/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
+import { fc } from '../support/fast-check.js';
 
 const CHANGES = 12;
 const REQUEST = {

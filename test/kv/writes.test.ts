@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { seededRandom } from '../../ts/base/random.js';
 import type { Group } from '../../ts/host/group.js';
 import { Buffers, Slab } from '../../ts/host/log/stage.js';
 import type { KvContext } from '../../ts/kv/context.js';
@@ -12,6 +13,7 @@ import { Counters } from '../../ts/kv/status/metrics.js';
 import { Writes } from '../../ts/kv/writes.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
+import { SEED } from '../support/seeds.js';
 import { codeOf, readAnswer } from '../support/simulated/frames.js';
 
 /** Results as the storage writes them: one record at (index, term) with one opaque batch. */
@@ -46,7 +48,7 @@ function setUp(): {
     context,
     group,
     { proposals: new Gauge(10, 1000), loanSteps: new Gauge(10, 1000) },
-    new Meter(Math.random),
+    new Meter(seededRandom(SEED)),
   );
   const machine = {
     results: (out: Uint8Array) => {

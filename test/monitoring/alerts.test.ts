@@ -4,14 +4,12 @@ import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { parse } from 'yaml';
 import { checkOptions, isName, isOption, optionsIn } from '../support/documented-names.js';
-import { PROGRAMS } from '../support/programs.js';
 import { ROOT, readText } from '../support/sources.js';
 
 const CASES = 'test/monitoring/alerts.test.yml';
 
 test('each alert fires when it should, and not before', () => {
-  const env = { PATH: `${process.env.PATH}:${PROGRAMS}` };
-  const ran = spawnSync('promtool', ['test', 'rules', CASES], { cwd: ROOT, env, encoding: 'utf8' });
+  const ran = spawnSync('promtool', ['test', 'rules', CASES], { cwd: ROOT, encoding: 'utf8' });
   assert.equal(ran.status, 0, `${ran.error ?? ran.stdout + ran.stderr}`);
 });
 

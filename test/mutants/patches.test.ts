@@ -1,22 +1,71 @@
-// The mutants fit the sources that they are to break: whoever changes those lines sees it here, and renews the patch.
+// Every mutant applies to the current sources, and a refactoring does not make it necessary to rewrite one by hand.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { listFiles, ROOT, readText } from '../support/sources.js';
+import { pathToFileURL } from 'node:url';
+import { withFolder } from '../support/directories.js';
+import { ROOT } from '../support/sources.js';
 
-const patches = listFiles('test/mutants', ['.patch']);
+interface Mutant {
+  readonly name: string;
+  readonly header: string;
+  readonly tests: readonly string[];
+  readonly files: readonly string[];
+}
 
-test('there are mutants of the protocol', () => {
-  assert.ok(patches.length >= 30, `${patches.length} mutants`);
+interface Patches {
+  readMutants(): Mutant[];
+  mutatedSources(mutant: Mutant): Map<string, string> | undefined;
+  saveMutant(name: string): void;
+  refreshMutant(mutant: Mutant): boolean;
+}
+
+const load = (root: string): Promise<Patches> => import(pathToFileURL(join(root, 'test/mutants/patches.mjs')).href);
+
+test('every mutant has a complete header, changes only the product, and applies', async () => {
+  const { readMutants, mutatedSources } = await load(ROOT);
+  const mutants = readMutants();
+  assert.ok(mutants.length >= 30, `${mutants.length} mutants`);
+  for (const { name, header, tests, files } of mutants) {
+    assert.match(header, /^Bug: \S.*\.\nSource: \S.*(\nTests: .+|(\nWith: \S+=\S+( \S+=\S+)*)?(\nSeed: \d+)?)$/, name);
+    for (const file of tests) assert.ok(existsSync(join(ROOT, file)), `${name} names ${file}, which does not exist`);
+    for (const file of files) assert.match(file, /^(ts|native)\//, name);
+  }
+  const outdated = mutants.filter((mutant) => mutatedSources(mutant) === undefined).map(({ name }) => name);
+  assert.ok(outdated.length === 0, `run 'npm run test:mutants -- --refresh' for: ${outdated.join(', ')}`);
 });
 
-for (const patch of patches) {
-  test(`${patch} says what it breaks, and applies`, () => {
-    const text = readText(patch);
-    assert.match(text, /^Bug: \S.*\.\nSource: \S.*\n(With: \S+=\S+( \S+=\S+)*\n|Tests: \S+( \S+)*\n)?\n/);
-    const touched = [...text.matchAll(/^\+\+\+ b\/(.+)$/gm)].map(([, path]) => path ?? '');
-    assert.ok(touched.length > 0 && touched.every((path) => /^(ts|native)\//.test(path)), touched.join());
-    execFileSync('git', ['apply', '--check', join(ROOT, patch)], { cwd: ROOT, stdio: 'pipe' });
-  });
-}
+test('a saved mutant follows a renamed file and a renamed identifier, but not a change to the same words', () =>
+  withFolder(async (root) => {
+    const env = { PATH: process.env.PATH, GIT_CONFIG_NOSYSTEM: '1' };
+    const git = (...args: string[]) =>
+      execFileSync('git', ['-c', 'user.name=a', '-c', 'user.email=a@b', ...args], { cwd: root, env, stdio: 'pipe' });
+    const source = (condition: string) => `${'// A line that stays.\n'.repeat(5)}if (${condition}) lead();\n`;
+    for (const path of ['scripts/lib', 'test/mutants/patches.mjs'])
+      cpSync(join(ROOT, path), join(root, path), { recursive: true });
+    const { readMutants, mutatedSources, saveMutant, refreshMutant } = await load(root);
+    const only = (): Mutant => readMutants()[0] ?? assert.fail('no mutant was saved');
+    mkdirSync(join(root, 'ts'));
+    writeFileSync(join(root, 'ts/old.ts'), source('votes > half'));
+    git('init');
+    git('add', '.');
+    git('commit', '-m', 'first');
+
+    writeFileSync(join(root, 'ts/old.ts'), source('votes >= half'));
+    saveMutant('tie');
+    git('restore', 'ts');
+    git('mv', 'ts/old.ts', 'ts/new.ts');
+    writeFileSync(join(root, 'ts/new.ts'), source('granted > half'));
+    assert.equal(mutatedSources(only()), undefined);
+    assert.equal(refreshMutant(only()), true);
+    assert.deepEqual(mutatedSources(only()), new Map([['ts/new.ts', source('granted >= half')]]));
+
+    git('add', '.');
+    git('commit', '-m', 'second');
+    writeFileSync(join(root, 'ts/new.ts'), source('hasQuorum()'));
+    const before = readFileSync(join(root, 'test/mutants/tie.patch'), 'utf8');
+    assert.equal(refreshMutant(only()), false);
+    assert.equal(readFileSync(join(root, 'test/mutants/tie.patch'), 'utf8'), before);
+  }));

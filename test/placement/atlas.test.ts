@@ -1,9 +1,9 @@
 // What a node knows of shards from what it is told, in whatever order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { Atlas } from '../../ts/cluster/atlas.js';
 import type { ShardFacts } from '../../ts/proto/group-words.js';
+import { fc } from '../support/fast-check.js';
 
 const facts = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, conf: 1 };
 const told = { ...facts, nodes: [1, 2, 3], leader: 2, term: 3, over: false };

@@ -1,7 +1,8 @@
 // Small random clusters for the planner, and the best plan for them, found by trying everything.
-import fc from 'fast-check';
+
 import type { Plan } from '../../ts/cluster/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
+import { fc } from '../support/fast-check.js';
 
 export interface Layout {
   readonly nodes: readonly PlanNode[];

@@ -1,9 +1,9 @@
 // The planner, held against every plan that there is, for clusters that are small enough to try them all.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import { type Plan, planPlacement } from '../../ts/cluster/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
+import { fc } from '../support/fast-check.js';
 import {
   type Choice,
   carriedOut,
@@ -20,10 +20,9 @@ import {
   subsets,
 } from './layouts.js';
 
-const seed = process.env.ERAFT_SEED;
-const options = { numRuns: 2_000, ...(seed === undefined ? {} : { seed: Number(seed) }) };
+const options = { numRuns: 2_000 };
 
-/** A failure tells the smallest cluster that fails, and the seed. ERAFT_SEED=N tries the same clusters again. */
+/** A failure reports the smallest cluster that fails. */
 function always(kinds: Kinds, holds: (layout: Layout) => void): void {
   fc.assert(fc.property(layouts(kinds), holds), options);
 }

@@ -1,8 +1,8 @@
 // Ranges of an answer, copied.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { Copies } from '../../ts/proto/copies.js';
+import { fc } from '../support/fast-check.js';
 
 test('ranges keep their bytes whatever becomes of the answer, and keep little else alive', () => {
   const lengths = fc.array(fc.oneof(fc.nat({ max: 300 }), fc.nat({ max: 6_000 })), { maxLength: 60 });

@@ -1,7 +1,6 @@
 // Frames there and back, and against the generated FlatBuffers code, which knows nothing of the hand-written shapes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { ByteBuffer } from 'flatbuffers';
 import {
   COMMAND,
@@ -21,14 +20,13 @@ import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
 import { decodeReadHead, decodeReadKeys, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
+import { fc } from '../support/fast-check.js';
 import { readResult, resultBatch, scanPage } from '../support/read-results.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();
 const i53 = fc.maxSafeInteger();
 const u32 = fc.nat(0xffff_ffff);
-const seed = process.env.ERAFT_SEED;
-const runs = seed === undefined ? {} : { seed: Number(seed) };
 
 const command = fc.record({
   kind: fc.integer({ min: 1, max: 19 }),
@@ -65,7 +63,6 @@ test('a header comes back as it was written', () => {
       assert.deepEqual(readFrameHeader(frame), { kind, group, request, deadlineMs });
       assert.deepEqual(frameBody(frame), body);
     }),
-    runs,
   );
 });
 
@@ -117,7 +114,7 @@ test('a batch built in bulk is what the schema says', () => {
         assert.ok(body.length - 24 * commands.length - data.length <= 128, 'what stands around headers and data');
       },
     ),
-    { numRuns: 100, ...runs },
+    { numRuns: 100 },
   );
 });
 
@@ -175,7 +172,7 @@ test('a read built in bulk is what the schema says', () => {
         );
       },
     ),
-    { numRuns: 100, ...runs },
+    { numRuns: 100 },
   );
 });
 
@@ -199,7 +196,7 @@ test('scan requests there and back', () => {
         { ...r, first: [...r.first], end: [...r.end] },
       );
     }),
-    { numRuns: 200, ...runs },
+    { numRuns: 200 },
   );
 });
 

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { ByteBuffer } from 'flatbuffers';
 import { EraftError } from '../../ts/base/errors.js';
 import { Forward } from '../../ts/proto/generated/peer/forward.js';
@@ -26,6 +25,7 @@ import {
   KNOWN_BOOTS_MAX,
 } from '../../ts/proto/peer-hello.js';
 import { HEALTH, type Message } from '../../ts/raft/messages.js';
+import { fc } from '../support/fast-check.js';
 
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });

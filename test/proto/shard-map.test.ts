@@ -1,11 +1,11 @@
 // The map of shards there and back, and what is not one.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { compareBytes } from '../../ts/base/bytes.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeShardMap, encodeShardMap, encodeShardsRequest, type ShardMap } from '../../ts/proto/shard-map.js';
+import { fc } from '../support/fast-check.js';
 
 function mapOf(...shards: [start: string, group: number][]): ShardMap {
   return { number: 7, shards: shards.map(([start, group]) => ({ start: Buffer.from(start), group })) };
@@ -36,8 +36,7 @@ test('every map arrives as it was', () => {
       shards.map((shard) => [Buffer.from(shard.start).toString('hex'), shard.group]),
     );
   });
-  const seed = process.env.ERAFT_SEED;
-  fc.assert(property, seed === undefined ? {} : { seed: Number(seed) });
+  fc.assert(property);
 });
 
 test('100,000 shards fit a frame', () => {

@@ -1,9 +1,9 @@
 // Quorums of joint configurations, held against the definition: a majority of each half.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import { Configuration } from '../../ts/raft/configuration.js';
 import { InvariantError } from '../../ts/raft/invariant.js';
+import { fc } from '../support/fast-check.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 7 }), { minLength: 1, maxLength: 5 });
 const maybeNone = fc.oneof(fc.constant([]), ids);

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import { type Append, HEALTH, InvariantError, type Message, type ReplicaId } from '../../ts/raft/index.js';
+import { fc } from '../support/fast-check.js';
 import { Cluster, diskWith, ENTRY_BYTES } from './harness.js';
 
 const small = fc.nat({ max: 9 });

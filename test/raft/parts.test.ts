@@ -2,17 +2,16 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import fc from 'fast-check';
 import { ByteTotals } from '../../ts/raft/byte-totals.js';
 import { Inflights } from '../../ts/raft/inflights.js';
 import { Progress } from '../../ts/raft/progress.js';
 import { Majority } from '../../ts/raft/quorum.js';
 import { RaftLog } from '../../ts/raft/raft-log.js';
 import { TermRuns } from '../../ts/raft/term-runs.js';
+import { fc } from '../support/fast-check.js';
 import { group } from './harness.js';
 
-const seed = Number(process.env.ERAFT_SEED ?? 1);
-const check = (property: fc.IProperty<never>) => fc.assert(property as fc.IProperty<unknown>, { seed, numRuns: 300 });
+const check = (property: fc.IProperty<never>) => fc.assert(property as fc.IProperty<unknown>, { numRuns: 300 });
 
 describe('quorum', () => {
   test('reached: the largest value that a majority has, for any values (openraft 1802)', () => {

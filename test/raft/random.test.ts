@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
 import { HEALTH } from '../../ts/raft/index.js';
+import { consecutiveSeeds } from '../support/seeds.js';
 import { Checker } from './checker.js';
 import { Cluster, type Member, type WireMessage } from './harness.js';
 
@@ -216,41 +217,24 @@ class Storm {
   }
 }
 
-function replayable(seed: number, body: () => void): () => void {
-  return () => {
-    try {
-      body();
-    } catch (cause) {
-      const what = cause instanceof Error ? cause.message : String(cause);
-      const replay = `ERAFT_SEED=${seed} node --enable-source-maps --test build/test/raft/random.test.js`;
-      throw new Error(`${what}\nreplay: ${replay}`, { cause });
-    }
-  };
-}
-
-const only = process.env.ERAFT_SEED;
-const seeds = only === undefined ? Array.from({ length: SEEDS }, (_, i) => i + 1) : [Number(only)];
 const committed: number[] = [];
 const reads: number[] = [];
 let installed = 0;
 let changes = 0;
 
-for (const seed of seeds) {
-  test(
-    `whatever the weather, Raft holds, seed ${seed}`,
-    replayable(seed, () => {
-      const storm = new Storm(seed);
-      for (let step = 0; step < STEPS; step++) storm.step();
-      storm.recover();
-      committed.push(storm.checker.committed);
-      reads.push(storm.checker.reads);
-      installed += storm.installed;
-      changes += storm.changes;
-    }),
-  );
+for (const seed of consecutiveSeeds(SEEDS)) {
+  test(`whatever the weather, Raft holds, seed ${seed}`, () => {
+    const storm = new Storm(seed);
+    for (let step = 0; step < STEPS; step++) storm.step();
+    storm.recover();
+    committed.push(storm.checker.committed);
+    reads.push(storm.checker.reads);
+    installed += storm.installed;
+    changes += storm.changes;
+  });
 }
 
-test('the weather leaves room for work', { skip: only !== undefined }, () => {
+test('the weather leaves room for work', () => {
   const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
   assert.ok(sum(committed) > 10 * SEEDS, `${sum(committed)} entries committed in ${SEEDS} runs`);
   assert.ok(sum(reads) > SEEDS, `${sum(reads)} reads answered in ${SEEDS} runs`);

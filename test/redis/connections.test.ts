@@ -4,12 +4,12 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
 import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
+import { fc } from '../support/fast-check.js';
 import { doorTest, HOST, heard, typed } from '../support/redis.js';
 
 function read(text: string, chunkBytes: number): string[][] {

@@ -49,7 +49,6 @@ for (const network of ['reliable', 'unreliable'] as const) {
     seededTest(
       `${name}: what three clients saw committed is in the log and in every store after forty rounds of churn`,
       seed,
-      import.meta.url,
       async () => {
         await using lab = await Lab.open({ seed, replicas: 5 });
         lab.unreliable = network === 'unreliable';

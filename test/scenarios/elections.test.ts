@@ -41,7 +41,6 @@ for (const seed of seeds(2103, 2104)) {
   seededTest(
     `ManyElections2A: of seven, whichever three are cut off, nine times over, the others have one leader`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 7 });
       lab.leader();

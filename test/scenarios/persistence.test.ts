@@ -8,7 +8,6 @@ for (const seed of seeds(2301, 2302)) {
   seededTest(
     `Persist12C: all, the leader, a lone absentee lose their power: each agreement survives, and the next follows`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
       lab.one(3);
@@ -38,7 +37,6 @@ for (const seed of seeds(2301, 2302)) {
   seededTest(
     `Persist22C: five replicas go away and come back in turn, three at a time, and agree throughout`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5 });
       for (let round = 0; round < 5; round++) {
@@ -62,7 +60,6 @@ for (const seed of seeds(2301, 2302)) {
   seededTest(
     `Persist32C: leader and follower lose their power while the third is cut off; leader and third go on alone`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
       lab.one(3);
@@ -85,7 +82,6 @@ for (const seed of seeds(2301, 2302)) {
   seededTest(
     `Figure82C: leaders that lose their power with half-replicated records undo nothing that was applied`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
       lab.one(1);

@@ -8,7 +8,6 @@ for (const seed of seeds(2311, 2312, 2313)) {
   seededTest(
     `PowerCut: with slow disks all lose their power at once, twelve times: nothing acknowledged or applied is lost`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3, options: QUICK_ELECTIONS });
       lab.one(3);

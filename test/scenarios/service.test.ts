@@ -33,14 +33,14 @@ const CASES: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string })
 
 for (const [i, { name, ...options }] of CASES.entries()) {
   for (const seed of seeds(3101 + i)) {
-    seededTest(`${name}: ${EXACT}`, seed, import.meta.url, () => generic({ seed, ...options }));
+    seededTest(`${name}: ${EXACT}`, seed, () => generic({ seed, ...options }));
   }
 }
 
 for (const seed of seeds(3201)) {
   const title =
     'PersistPartitionUnreliableLinearizable3A: fifteen clients, random keys, seven replicas, every fault: linearizable';
-  seededTest(title, seed, import.meta.url, () =>
+  seededTest(title, seed, () =>
     randomKeys({ seed, clients: 15, replicas: 7, unreliable: true, crash: true, partitions: true }),
   );
 }
@@ -53,7 +53,6 @@ for (const seed of seeds(3011, 3012, 3013)) {
   seededTest(
     `UnreliableOneKey3A: five clients append to one key, messages lost: all there, once, each client's in order`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
       lab.unreliable = true;

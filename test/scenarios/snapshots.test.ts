@@ -54,7 +54,6 @@ for (const { name, away, unreliable } of CASES) {
     seededTest(
       `${name}: the log stays within twice its limit with ${who}, and everybody has everything`,
       seed,
-      import.meta.url,
       async () => {
         await using lab = await Lab.open({ seed, replicas: 3, options: CUT });
         lab.unreliable = unreliable;
@@ -150,11 +149,8 @@ const CUTTING = {
 
 for (const [i, { name, ...options }] of RECOVER.entries()) {
   for (const seed of seeds(5301 + i)) {
-    seededTest(
-      `${name}: each append is there once and in order, each read exact, and the log is cut`,
-      seed,
-      import.meta.url,
-      () => generic({ seed, ...options, ...CUTTING }),
+    seededTest(`${name}: each append is there once and in order, each read exact, and the log is cut`, seed, () =>
+      generic({ seed, ...options, ...CUTTING }),
     );
   }
 }
@@ -163,7 +159,7 @@ for (const seed of seeds(5401)) {
   const title =
     'SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B: fifteen clients, random keys, the log cut: linearizable';
   const faults = { unreliable: true, crash: true, partitions: true };
-  seededTest(title, seed, import.meta.url, () => randomKeys({ seed, clients: 15, replicas: 7, ...faults, ...CUTTING }));
+  seededTest(title, seed, () => randomKeys({ seed, clients: 15, replicas: 7, ...faults, ...CUTTING }));
 }
 
 test('SnapshotSize3B: 400 writes of one key, and no log is longer than twice its limit at any time', async () => {

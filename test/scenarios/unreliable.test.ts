@@ -8,7 +8,6 @@ for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(
     `UnreliableAgree2C: 245 agreements, five at a time, each within 10 s though a tenth of all messages is lost`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5 });
       lab.unreliable = true;
@@ -30,7 +29,6 @@ for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(
     `Figure8Unreliable2C: leaders come and go while messages are lost and reordered: nothing applied is undone`,
     seed,
-    import.meta.url,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
       lab.unreliable = true;

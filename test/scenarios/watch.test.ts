@@ -26,39 +26,34 @@ async function cursorOf(store: ShardedStore, watch: Watch<string, string>): Prom
 }
 
 for (const seed of seeds(1, 2)) {
-  seededTest(
-    'Story: every change once and in order, through splits, moves and power failures',
-    seed,
-    import.meta.url,
-    async () => {
-      await using store = await ShardedStore.open({ seed, nodes: 3, splits: '' });
-      const watcher = (await store.connect()).as('utf8', 'utf8');
-      const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
-      const live = listen(watcher.watch({ gte: '2', lt: '8', cursor }));
-      let [rounds, goesOn] = [0, true];
-      const writing = (async () => {
-        for (; goesOn; rounds++) await Promise.all([...KEYS.map((key) => store.text.increment(key)), store.later(50)]);
-      })();
-      store.unreliable = true;
-      for (const key of '51937') await store.wait(store.cluster.split(key));
-      store.unreliable = false;
-      await store.crash(1, 2, 3);
-      await store.start(1, 2, 3);
-      const others = [await store.join(), await store.join(), await store.join()];
-      for (const { id } of (await store.query()).shards) await store.wait(store.cluster.move(id, others));
-      goesOn = false;
-      await store.wait(writing);
-      // Those who serve it now have their history from snapshots.
-      const late = listen((await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }));
-      await store.pass(3_000);
-      const story = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
-      for (const heard of [live, late])
-        assert.deepEqual(
-          heard.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
-          story,
-        );
-    },
-  );
+  seededTest('Story: every change once and in order, through splits, moves and power failures', seed, async () => {
+    await using store = await ShardedStore.open({ seed, nodes: 3, splits: '' });
+    const watcher = (await store.connect()).as('utf8', 'utf8');
+    const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
+    const live = listen(watcher.watch({ gte: '2', lt: '8', cursor }));
+    let [rounds, goesOn] = [0, true];
+    const writing = (async () => {
+      for (; goesOn; rounds++) await Promise.all([...KEYS.map((key) => store.text.increment(key)), store.later(50)]);
+    })();
+    store.unreliable = true;
+    for (const key of '51937') await store.wait(store.cluster.split(key));
+    store.unreliable = false;
+    await store.crash(1, 2, 3);
+    await store.start(1, 2, 3);
+    const others = [await store.join(), await store.join(), await store.join()];
+    for (const { id } of (await store.query()).shards) await store.wait(store.cluster.move(id, others));
+    goesOn = false;
+    await store.wait(writing);
+    // Those who serve it now have their history from snapshots.
+    const late = listen((await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }));
+    await store.pass(3_000);
+    const story = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
+    for (const heard of [live, late])
+      assert.deepEqual(
+        heard.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
+        story,
+      );
+  });
 }
 
 test('a large beginning has no gap, though its keys change and its shard splits between the pages', async () => {

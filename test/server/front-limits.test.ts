@@ -79,22 +79,25 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('an offer behind a request that is not answered yet ends no server', { skip: kind !== 'ws' }, () =>
-      withFront(
-        ({ path }, response) => void setImmediate(() => response.send(200, {}, path)),
-        async (front) => {
-          const socket = await raw(front.port);
-          const get = (path: string, more = ''): string => `GET ${path} HTTP/1.1\r\nHost: a\r\n${more}\r\n`;
-          socket.write(get('/a') + get('/b', 'Connection: Upgrade\r\nUpgrade: h2c\r\n'));
-          await readUntil(socket, /\/b$/);
-          socket.write(get('/c'));
-          await readUntil(socket, /\/c$/);
-          socket.destroy();
-        },
-      ),
+    test(
+      'an offer behind a request that is not answered yet ends no server',
+      { skip: kind !== 'ws' && 'applies to ws only' },
+      () =>
+        withFront(
+          ({ path }, response) => void setImmediate(() => response.send(200, {}, path)),
+          async (front) => {
+            const socket = await raw(front.port);
+            const get = (path: string, more = ''): string => `GET ${path} HTTP/1.1\r\nHost: a\r\n${more}\r\n`;
+            socket.write(get('/a') + get('/b', 'Connection: Upgrade\r\nUpgrade: h2c\r\n'));
+            await readUntil(socket, /\/b$/);
+            socket.write(get('/c'));
+            await readUntil(socket, /\/c$/);
+            socket.destroy();
+          },
+        ),
     );
 
-    test('who is refused a WebSocket keeps no place', { skip: kind !== 'ws' }, () =>
+    test('who is refused a WebSocket keeps no place', { skip: kind !== 'ws' && 'applies to ws only' }, () =>
       withFront(
         OK,
         async ({ port }) => {

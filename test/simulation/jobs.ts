@@ -5,7 +5,8 @@ import { describeOptions, drawOptions, override } from './options.js';
 import { type Result, replayOf } from './run-seed.js';
 
 const JOB = fileURLToPath(new URL('./job.js', import.meta.url));
-const SEED_MS_MAX = 180_000;
+/** Only for code that loops without returning to the simulator. A run is bounded by its events: see pace.ts. */
+const WATCHDOG_MS = 15 * 60_000;
 /** A run makes little that lives longer than a moment; and each processor has a run of its own to work at. */
 const NODE_OPTIONS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
 
@@ -42,7 +43,7 @@ function ask(child: ChildProcess, seed: number, settings: readonly string[]): Pr
       child.removeAllListeners();
       resolve(result);
     };
-    const timer = setTimeout(() => settle(dead(seed, settings, `no verdict within ${SEED_MS_MAX} ms`)), SEED_MS_MAX);
+    const timer = setTimeout(() => settle(dead(seed, settings, `no verdict within ${WATCHDOG_MS} ms`)), WATCHDOG_MS);
     child.on('message', (result) => settle(result as Result));
     child.on('exit', (code, signal) => settle(dead(seed, settings, `the process ended with ${signal ?? code}`)));
     child.send({ seed, settings });

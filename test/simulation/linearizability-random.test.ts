@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
+import { seeds } from '../support/seeds.js';
 import { execute, isLinearizable, type Store } from './exhaustive.js';
 import { withoutRevisions } from './history-makers.js';
 import {
@@ -169,9 +170,9 @@ const SHAPES: Readonly<Record<string, Shape>> = {
 };
 const ROUNDS = 400;
 
-const seed = process.env.ERAFT_SEED === undefined ? 1_729 : Number(process.env.ERAFT_SEED);
+const [seed = 0] = seeds(1_729);
 for (const [name, shape] of Object.entries(SHAPES)) {
-  test(`agrees with an exhaustive search: ${name}; ERAFT_SEED=${seed}`, () => {
+  test(`agrees with an exhaustive search: ${name}; seed ${seed}`, () => {
     const random = seededRandom(seed);
     const counts = { legal: 0, illegal: 0 };
     for (let round = 0; round < ROUNDS; round++) {
@@ -195,7 +196,7 @@ for (const [name, shape] of Object.entries(SHAPES)) {
   });
 }
 
-test(`over several shards, right histories are legal, and the search leaves out no order; ERAFT_SEED=${seed}`, () => {
+test(`over several shards, right histories are legal, and the search leaves out no order; seed ${seed}`, () => {
   const random = seededRandom(seed);
   const kinds = ['get', 'get', 'put', 'append', 'increment', 'delete', 'transact', 'transact'] as const;
   const story = (history: readonly Operation[]): string => history.map(describe).join('\n');

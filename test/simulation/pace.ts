@@ -2,6 +2,8 @@ import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Finding } from './watch.js';
 
 const LOOK_MS = 20;
+/** Ends a run that makes no progress in virtual time. It is far above what any sound run needs. */
+const EVENTS_MAX = 20_000_000;
 
 /** Lets virtual time go on, and promises settle between its events. */
 export class Pace {
@@ -48,6 +50,7 @@ export class Pace {
     const time = this.#time;
     while (time.next <= end) {
       time.step();
+      if (time.events > EVENTS_MAX) throw new Finding('Liveness', `the run did not end within ${EVENTS_MAX} events`);
       this.#check();
       if (this.#settles || this.#tasks.length > 0) break;
     }

@@ -1,24 +1,29 @@
-import { relative } from 'node:path';
+// The one source of randomness in the TypeScript tests. The Rust tests read the same environment variable.
+import { createCipheriv, createHash } from 'node:crypto';
 import { test } from 'node:test';
-import { fileURLToPath } from 'node:url';
 
-/** The seeds of a random scenario, or the one that is to be replayed. */
-export function seeds(...fixed: readonly number[]): readonly number[] {
-  const { ERAFT_SEED: only } = process.env;
-  return only === undefined ? fixed : [Number(only)];
+/** The value of `ERAFT_SEED`, or 1. Every other seed is derived from it, so the same value repeats a whole run. */
+export const SEED = Number(process.env.ERAFT_SEED || 1);
+if (!Number.isInteger(SEED) || SEED < 1 || SEED > 2 ** 30)
+  throw new RangeError(`ERAFT_SEED must be a whole number from 1 to 2^30, not "${process.env.ERAFT_SEED}"`);
+
+/** Returns `defaults` when `ERAFT_SEED` is 1, and as many other seeds when it is not. */
+export function seeds(...defaults: readonly number[]): number[] {
+  return defaults.map((seed) => seed + SEED - 1);
 }
 
-/** A test that is random but for its seed. A failure tells the command that shows it again. `module`: import.meta.url. */
-export function seededTest(title: string, seed: number, module: string, body: () => Promise<void>): void {
-  test(`${title}; seed ${seed}`, async () => {
-    try {
-      await body();
-    } catch (cause) {
-      const what = cause instanceof Error ? cause.message : String(cause);
-      const file = relative(process.cwd(), fileURLToPath(module));
-      const pattern = `--test-name-pattern='${title.slice(0, title.indexOf(':'))}'`;
-      const replay = `ERAFT_SEED=${seed} node --enable-source-maps --test ${pattern} ${file}`;
-      throw new Error(`${what}\nreplay: ${replay}`, { cause });
-    }
-  });
+/** Returns `count` consecutive seeds, starting at {@link SEED}. */
+export function consecutiveSeeds(count: number): number[] {
+  return Array.from({ length: count }, (_, i) => SEED + i);
+}
+
+/** Registers a randomized test whose name ends with its seed. */
+export function seededTest(title: string, seed: number, body: () => void | Promise<void>): void {
+  test(`${title}; seed ${seed}`, body);
+}
+
+/** Returns incompressible bytes that depend only on {@link SEED} and `label`. */
+export function seededBytes(length: number, label: string | number = ''): Buffer {
+  const key = createHash('sha256').update(`${SEED} ${label}`).digest();
+  return createCipheriv('aes-256-ctr', key, Buffer.alloc(16)).update(Buffer.alloc(length));
 }

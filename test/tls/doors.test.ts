@@ -1,6 +1,6 @@
 // The ports for clients, with TLS.
 import assert from 'node:assert/strict';
-import { randomBytes, X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { readdir, stat } from 'node:fs/promises';
 import { type AddressInfo, connect, createServer } from 'node:net';
@@ -14,6 +14,7 @@ import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ANYWHERE, ca, EXPIRED, inFiles, knock, ofClient, ofNode, THEIRS, until } from '../support/certificates.js';
 import { FRONTS } from '../support/http.js';
+import { seededBytes } from '../support/seeds.js';
 import { storesTest } from '../support/stores.js';
 
 const DOORS = { listen: ANYWHERE, redis: ANYWHERE };
@@ -34,7 +35,7 @@ for (const server of FRONTS) {
     const store = await open({ dir: join(dir, 'data'), tls: await inFiles(dir, pems) });
     const { address, redisAddress = '' } = await store.serve({ ...DOORS, server });
     await using client = await Client.connect(address.replace('127.0.0.1', 'localhost'), { tls: { ca }, timeoutMs });
-    const values = [1, 70_000, 1_000_000, 16_384, 1_000_000].map((bytes) => new Uint8Array(randomBytes(bytes)));
+    const values = [1, 70_000, 1_000_000, 16_384, 1_000_000].map((bytes, i) => new Uint8Array(seededBytes(bytes, i)));
     await Promise.all(values.map((value, i) => client.put(`k${i}`, value)));
     assert.deepEqual(await Promise.all(values.map((_, i) => client.get(`k${i}`))), values);
 

@@ -1,6 +1,5 @@
 // The port for nodes: who gets in with which certificate.
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { join } from 'node:path';
@@ -14,6 +13,7 @@ import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, type Pems, THEIRS, until } from '../support/certificates.js';
 import { freePort } from '../support/ports.js';
+import { seededBytes } from '../support/seeds.js';
 import { storesTest } from '../support/stores.js';
 
 const free = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
@@ -94,7 +94,7 @@ storesTest('a certificate joins as the node that it names, once', async (open, d
     open({ dir: join(dir, `${id}`), id, peers, auth: id === 2, tls: await ofNode(id) });
   const [store] = await Promise.all([found(1), found(2)]);
   await store.put('a', 'b');
-  for (const key of 'xyz') await store.put(key, randomBytes(1_000_000)); // to catch up with
+  for (const key of 'xyz') await store.put(key, seededBytes(1_000_000, key)); // to catch up with
   const { address } = await store.serve({ listen: ANYWHERE });
   const ids = async (): Promise<number[]> => (await store.cluster.nodes()).map(({ id }) => id);
   const joining = async (at: string, tls: Pems | undefined) => {

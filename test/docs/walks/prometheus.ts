@@ -1,7 +1,6 @@
 // A real Prometheus reads a real cluster, with the files of deploy/: every query has data, and alerts follow what happens.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
-import { PROGRAMS } from '../../support/programs.js';
 import { readText } from '../../support/sources.js';
 import { until } from '../../support/until.js';
 import type { Lab, Machine, Running } from '../lab.js';
@@ -69,7 +68,7 @@ export async function tryPrometheus(lab: Lab, take: Take): Promise<void> {
   const machine = await machineIn(lab, 'prometheus', 9);
   await machine.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
   const nodes = await Promise.all([1, 2, 3].map((id) => startNode(lab, id)));
-  await machine.run(`export PATH="$PATH:${PROGRAMS}" ERAFT_TIMEOUT_MS=60000`);
+  await machine.run('export ERAFT_TIMEOUT_MS=60000');
   await machine.run(
     ['install', 'cp deploy', 'cp eraft-certs', 'export', 'user add', 'promtool'].map(take).join(' && '),
   );

@@ -1,15 +1,15 @@
 // Shards split by themselves, by size and by load; and stay whole where a split would not help.
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitLines } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import { seededBytes } from '../../support/seeds.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const AFTER_MS = 1_200;
-const VALUE = randomBytes(8 * KiB);
+const VALUE = seededBytes(8 * KiB);
 const BY_SIZE = { by: 'size', limit: MiB };
 
 function open(seed: number, nodes: number, more: Partial<ReplicaOptions> = {}): Promise<ShardedStore> {
@@ -201,7 +201,7 @@ test('a store with one voter does not come to depend on its learner', async () =
 
 test('a node that is being replaced gives away the shards that a first split has made meanwhile', async () => {
   await using store = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
-  for (let i = 0; i < 500; i++) await store.wait(store.client.put(numbered(i), randomBytes(8 * KiB)));
+  for (let i = 0; i < 500; i++) await store.wait(store.client.put(numbered(i), seededBytes(8 * KiB, i)));
   await store.wait(store.client.compact());
   await store.pass(1_000);
   const heir = await store.join();

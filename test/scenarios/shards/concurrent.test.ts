@@ -8,7 +8,7 @@ const o = { timeoutMs: PATIENCE_MS };
 
 for (const seed of seeds(4301)) {
   const title = 'Concurrent1: one change comes before the last one is done, and nodes lose their power meanwhile';
-  seededTest(`${title}: ${EXACT}`, seed, import.meta.url, async () => {
+  seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const ledger = new Ledger(store);
     ledger.start();
@@ -32,7 +32,7 @@ for (const seed of seeds(4301)) {
 
 for (const seed of seeds(4311)) {
   const title = 'Concurrent2: the nodes are exchanged altogether, twice, and then all lose their power';
-  seededTest(`${title}: ${EXACT}`, seed, import.meta.url, async () => {
+  seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const ledger = new Ledger(store);
     ledger.start();
@@ -52,7 +52,7 @@ for (const seed of seeds(4311)) {
 
 for (const seed of seeds(4321)) {
   const title = 'Challenge1Concurrent: again and again shards move, and all nodes lose their power in the middle of it';
-  seededTest(`${title}: ${EXACT}`, seed, import.meta.url, async () => {
+  seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 5 });
     const ledger = new Ledger(store);
     ledger.start();

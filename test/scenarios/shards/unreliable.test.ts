@@ -11,7 +11,7 @@ const o = { timeoutMs: PATIENCE_MS };
 
 for (const seed of seeds(4401)) {
   const title = 'Unreliable1: between two changes each key is read and written';
-  seededTest(`${title}: ${EXACT}`, seed, import.meta.url, async () => {
+  seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     store.unreliable = true;
     const ledger = new Ledger(store);
@@ -27,7 +27,7 @@ for (const seed of seeds(4401)) {
 
 for (const seed of seeds(4411)) {
   const title = 'Unreliable2: clients append all the while';
-  seededTest(`${title}: ${EXACT}`, seed, import.meta.url, async () => {
+  seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     store.unreliable = true;
     const ledger = new Ledger(store);
@@ -40,7 +40,7 @@ for (const seed of seeds(4411)) {
 
 for (const seed of seeds(4421)) {
   const title = 'Unreliable3: ten clients, random keys: linearizable';
-  seededTest(title, seed, import.meta.url, async () => {
+  seededTest(title, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const clients = [store.text];
     while (clients.length < 10) clients.push((await store.connect()).as('utf8', 'utf8'));

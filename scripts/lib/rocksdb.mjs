@@ -1,14 +1,13 @@
-// Compiles RocksDB in a third of the time that its crate takes for it.
+// Compiles RocksDB once per user, in a third of the time that its crate takes.
 //
-// The crate compiles 343 files one by one, and most of that time goes into reading the same headers again. Here files that
-// stand side by side are joined and compiled together (a "unity build", which RocksDB's own makefile knows, too), with the
-// flags of the crate's build script. The crate then links the result: `ROCKSDB_LIB_DIR` and `ROCKSDB_STATIC`, set in
-// paths.mjs. Whatever goes wrong here costs time alone: the crate compiles RocksDB by itself then.
-import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+// The crate compiles 343 files one by one, and spends most of that time parsing the same headers. This unity build joins
+// neighbouring files and compiles them with the flags of the crate's build script. The crate then links the result.
+import { createHash } from 'node:crypto';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { availableParallelism, freemem } from 'node:os';
 import { dirname, join } from 'node:path';
-import { cargoEnvironment, ROCKSDB, ROCKSDB_LIBRARY, ROOT } from './paths.mjs';
-import { CommandFailed, run } from './run.mjs';
+import { forEachConcurrently, run } from './commands.mjs';
+import { CACHE, ROOT } from './paths.mjs';
 
 /** Bytes of source in one joined file. Each reads the same headers, for 5 s, and needs up to `UNIT_MEMORY`. */
 const UNIT_BYTES = 750_000;
@@ -74,10 +73,9 @@ function flags({ rocksdb, lz4, zstd }) {
 }
 
 /** Where cargo keeps the sources of RocksDB and of the two compressions that it uses. */
-async function sourceFolders() {
+async function sourceDirectories() {
   const args = ['metadata', '--format-version', '1', '--locked'];
-  const output = await run('cargo', args, { cwd: ROOT, env: cargoEnvironment() });
-  const metadata = JSON.parse(output.slice(output.indexOf('{"')));
+  const metadata = JSON.parse(/^\{".*/m.exec(await run('cargo', args))[0]);
   const folder = (name) => dirname(metadata.packages.find((each) => each.name === name).manifest_path);
   return {
     rocksdb: folder('librocksdb-sys'),
@@ -107,44 +105,34 @@ function planUnits(crate) {
   return units.sort((a, b) => b.bytes - a.bytes);
 }
 
-/**
- * Makes librocksdb.a of the version in Cargo.lock, if it is not there yet.
- *
- * @param detail - told how far it is
- * @throws CommandFailed when the compiler refuses; the crate can still compile RocksDB in its own way
- */
-export async function compileRocksdb(detail) {
-  const folders = await sourceFolders();
-  const units = planUnits(folders.rocksdb);
-  const work = join(ROCKSDB, 'work');
-  rmSync(work, { recursive: true, force: true });
-  mkdirSync(work, { recursive: true });
-  const compiler = process.env.CXX || 'c++';
-  const common = flags(folders);
-  const objects = units.map((_, i) => join(work, `unit-${i}.o`));
-  let next = 0;
-  let done = 0;
-  const compileNext = async () => {
-    while (next < units.length) {
-      const i = next;
-      next += 1;
-      const source = join(work, `unit-${i}.cc`);
-      writeFileSync(source, units[i].files.map((file) => `#include "${file}"\n`).join(''));
-      await run(compiler, [...units[i].flags, ...common, '-c', source, '-o', objects[i]], { cwd: work });
-      done += 1;
-      detail(`RocksDB ${done}/${units.length}`);
-    }
-  };
+async function compile(library) {
+  const sources = await sourceDirectories();
+  const units = planUnits(sources.rocksdb);
+  mkdirSync(dirname(library), { recursive: true });
+  const cwd = mkdtempSync(join(dirname(library), 'work-')); // another clone may be compiling at the same time
   const jobs = Math.max(1, Math.min(availableParallelism(), Math.floor(freemem() / UNIT_MEMORY)));
   try {
-    await Promise.all(Array.from({ length: jobs }, compileNext));
-    const library = join(work, 'librocksdb.a');
-    await run('ar', ['crs', library, ...objects], { cwd: work });
-    renameSync(library, ROCKSDB_LIBRARY);
-  } catch (error) {
-    next = units.length; // the other jobs end with the file that they are at
-    throw error instanceof CommandFailed ? error : new CommandFailed('RocksDB', String(error), '');
+    await forEachConcurrently(units.entries(), jobs, async ([i, unit]) => {
+      process.stderr.write(`   Compiling RocksDB, part ${i + 1} of ${units.length}\n`);
+      writeFileSync(join(cwd, `${i}.cc`), unit.files.map((file) => `#include "${file}"\n`).join(''));
+      await run(process.env.CXX || 'c++', [...unit.flags, ...flags(sources), '-c', `${i}.cc`], { cwd });
+    });
+    await run('ar', ['crs', 'librocksdb.a', ...units.map((_, i) => `${i}.o`)], { cwd });
+    renameSync(join(cwd, 'librocksdb.a'), library);
   } finally {
-    rmSync(work, { recursive: true, force: true });
+    rmSync(cwd, { recursive: true, force: true });
   }
+}
+
+/** Returns the directory of librocksdb.a for the version in Cargo.lock, after compiling it if the cache lacks it. */
+export async function buildRocksdb() {
+  const [, version] = /"librocksdb-sys"\nversion = "(.+)"/.exec(readFileSync(join(ROOT, 'Cargo.lock'), 'utf8'));
+  const recipe = [flags({ rocksdb: '', lz4: '', zstd: '' }), KINDS.map((kind) => [kind.flags, kind.files.source])];
+  const hash = createHash('sha256').update(JSON.stringify(recipe)).digest('hex').slice(0, 8);
+  const library = join(CACHE, 'rocksdb', `${version}-${hash}`, 'librocksdb.a');
+  if (!existsSync(library)) {
+    process.stderr.write('The first build compiles RocksDB: about 5 minutes on two cores, once per user.\n');
+    await compile(library);
+  }
+  return dirname(library);
 }

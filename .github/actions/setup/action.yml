@@ -1,0 +1,37 @@
+name: Set up
+description: Installs Node, Rust and the C++ build packages, and restores RocksDB and cargo's output from the cache.
+inputs:
+  node:
+    description: The version of Node.
+    default: "20"
+  test-tools:
+    description: Whether to install the tools of the slower test tiers.
+    default: "false"
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-node@v4
+      with:
+        node-version: ${{ inputs.node }}
+        cache: npm
+    # Warnings are errors in this workspace, so a new compiler must not arrive unannounced.
+    - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      shell: bash
+    - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends g++ libclang-dev
+      shell: bash
+    - uses: actions/cache@v4
+      with:
+        path: |
+          ~/.cache/eraft/rocksdb
+          ~/.cargo/registry
+          target/debug
+          target/release
+        key: native-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/lib/rocksdb.mjs') }}
+        restore-keys: native-${{ runner.os }}-${{ runner.arch }}-
+    # Ubuntu restricts the user namespaces in which the documentation's commands run, and has Chromium only as a snap.
+    - if: inputs.test-tools == 'true'
+      run: |
+        sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+        echo CHROMIUM=google-chrome >> "$GITHUB_ENV"
+        CHROMIUM=google-chrome scripts/install-test-tools.sh
+      shell: bash

@@ -1,0 +1,101 @@
+// Runs the programs that the build and the tests need.
+import { spawn, spawnSync } from 'node:child_process';
+import { realpathSync } from 'node:fs';
+import { constants, homedir } from 'node:os';
+import { join } from 'node:path';
+import { CACHE, ROOT, TARGET } from './paths.mjs';
+
+// A new shell often lacks rustup's directory, and an unprivileged user's shell lacks the one that holds `ip`.
+const CARGO_BIN = join(process.env.CARGO_HOME || join(homedir(), '.cargo'), 'bin');
+process.env.PATH = [process.env.PATH, CARGO_BIN, join(CACHE, 'programs'), '/usr/sbin', '/sbin'].join(':');
+
+// Cargo judges freshness by modification time, so clones that shared a target directory would use each other's output.
+process.env.CARGO_TARGET_DIR = TARGET;
+delete process.env.CARGO_BUILD_TARGET;
+
+/** A failure that is reported without a stack trace. `output` is what the failed program printed, if it was captured. */
+export class Failure extends Error {
+  constructor(message, output = '') {
+    super(message);
+    this.output = output;
+  }
+}
+
+/**
+ * Runs a program in the clone, without a shell and without input. The program leads its own process group, which is
+ * killed when the program or this process ends, so that a failed test leaves no server running.
+ *
+ * @param options.show - Passes the program's output to standard error instead of capturing it.
+ * @param options.env - Added to the environment of this process.
+ * @param options.timeout - Milliseconds after which the program is killed.
+ * @param options.failOn - A regular expression. The program is killed as soon as its output matches.
+ * @returns The captured output of both streams.
+ * @throws {@link Failure} if the program cannot start, is killed, or exits with a code other than 0.
+ */
+export function run(program, args, { show = false, cwd = ROOT, env, timeout, failOn } = {}) {
+  const stdio = show ? ['ignore', 2, 2] : ['ignore', 'pipe', 'pipe'];
+  const options = { cwd, stdio, env: { ...process.env, ...env }, timeout, killSignal: 'SIGKILL', detached: true };
+  const child = spawn(program, args, options);
+  // A script that shows its output may have started process groups of its own, and needs SIGTERM to end them.
+  const killGroup = () => {
+    try {
+      process.kill(-child.pid, show ? 'SIGTERM' : 'SIGKILL');
+    } catch {
+      // The group has no process left.
+    }
+  };
+  process.setMaxListeners(0).on('exit', killGroup);
+  child.on('exit', killGroup).on('close', () => process.off('exit', killGroup));
+  let output = '';
+  const collect = (text) => {
+    output += text;
+    if (failOn?.test(output)) killGroup();
+  };
+  for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', collect);
+  return new Promise((resolve, reject) => {
+    const fail = (reason) => reject(new Failure(`${[program, ...args].join(' ')}: ${reason}`, output));
+    child.on('error', (error) => fail(error.message));
+    child.on('close', (code, signal) => {
+      if (code === 0) resolve(output);
+      else fail(child.killed ? `killed after ${timeout / 1000} s` : `exit ${code ?? signal}`);
+    });
+  });
+}
+
+/** Runs a program of an npm package. */
+export function runPackage(name, args, options) {
+  return run(join(ROOT, 'node_modules/.bin', name), args, options);
+}
+
+/** Whether a shell command exits with code 0. */
+export function succeeds(command) {
+  return spawnSync('sh', ['-c', command], { cwd: ROOT, stdio: 'ignore' }).status === 0;
+}
+
+/** Calls `work(item, worker)` for each item, in order, on `workers` workers. Starts no further item after a failure. */
+export async function forEachConcurrently(items, workers, work) {
+  const queue = [...items];
+  const drain = async (_, worker) => {
+    try {
+      while (queue.length > 0) await work(queue.shift(), worker);
+    } finally {
+      queue.length = 0;
+    }
+  };
+  const results = await Promise.allSettled(Array.from({ length: workers }, drain));
+  for (const { status, reason } of results) if (status === 'rejected') throw reason;
+}
+
+/** Calls `main` with the command line if `meta` belongs to the script that Node was started with. */
+export async function runAsScript(meta, main) {
+  if (realpathSync(process.argv[1]) !== meta.filename) return;
+  for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM'])
+    process.on(signal, () => process.exit(128 + constants.signals[signal]));
+  try {
+    process.exitCode = await main(process.argv.slice(2));
+  } catch (error) {
+    if (!(error instanceof Failure || error.code?.startsWith('ERR_PARSE_ARGS'))) throw error;
+    process.stderr.write(`${error.output ?? ''}\neraft: ${error.message}\n`);
+    process.exitCode = 1;
+  }
+}

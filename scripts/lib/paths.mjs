@@ -1,0 +1,21 @@
+// The directories of the clone, of its build output, and of the cache that all clones of a user share.
+import { homedir } from 'node:os';
+import { join, resolve } from 'node:path';
+
+export const ROOT = resolve(import.meta.dirname, '../..');
+export const BUILD = join(ROOT, 'build');
+export const TARGET = join(ROOT, 'target');
+export const CACHE = join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'eraft');
+
+const IS_LINUX = process.platform === 'linux';
+
+/** The addon, under the name that the generated loader expects, relative to the clone. */
+export const ADDON = `native/eraft.${process.platform}-${process.arch}${IS_LINUX ? '-gnu' : ''}.node`;
+
+/** The addon as cargo builds it, relative to the target directory. */
+export const LIBRARY = `release/liberaft_binding.${IS_LINUX ? 'so' : 'dylib'}`;
+
+/** Returns the path of the JavaScript that tsc makes of a TypeScript file. Both are relative to the clone. */
+export function compiledPath(source) {
+  return join('build', source.replace(/\.ts$/, '.js'));
+}

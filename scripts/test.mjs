@@ -1,0 +1,170 @@
+// `npm test` and the slower tiers. CONTRIBUTING.md explains their use, and test/tiers.mjs defines them.
+import { randomInt } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
+import { parseArgs, stripVTControlCharacters } from 'node:util';
+import { missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
+import { build } from './build.mjs';
+import { Failure, forEachConcurrently, run, runAsScript } from './lib/commands.mjs';
+import { compiledPath, ROOT } from './lib/paths.mjs';
+
+const USAGE = `usage: npm test -- [PATTERN...] [options]
+
+  PATTERN       run the test files, of any tier, whose path contains it; if there are none, the TypeScript and Rust
+                tests whose name contains it (default: the quick tier)
+  --name TEXT   run only the TypeScript tests whose name contains TEXT
+  --tier NAME   run a tier: ${Object.keys(TIERS).join(', ')}
+  --update      rewrite the golden files and transcripts instead of comparing them
+
+ERAFT_SEED=N changes the seed of every randomized test (default: 1).
+If CI is set, a test file that needs a missing tool fails instead of being skipped.
+`;
+
+const OPTIONS = {
+  name: { type: 'string' },
+  tier: { type: 'string', multiple: true },
+  update: { type: 'boolean' },
+  help: { type: 'boolean', short: 'h' },
+};
+
+/** Ends a test file that hangs. No test depends on it. */
+const WATCHDOG_MS = 30 * 60_000;
+
+const print = (line) => process.stdout.write(`${line}\n`);
+const seconds = (ms) => `${(ms / 1000).toFixed(1)} s`;
+const sumOf = (pattern, output) => [...output.matchAll(pattern)].reduce((sum, [, count]) => sum + Number(count), 0);
+
+/** Runs the steps of tiers, and counts their results. */
+class TestRun {
+  #started = performance.now();
+  #passedTests = 0;
+  #passedChecks = 0;
+  #failed = 0;
+  #failures = [];
+  #skipped = [];
+  #durations = [];
+  #name;
+  #verbose;
+
+  /** @param verbose - Prints a line for each test, and not only for each step. */
+  constructor({ name, verbose }) {
+    this.#name = name;
+    this.#verbose = verbose;
+  }
+
+  /** Runs `work`, which counts as one result. Returns whether it passed. */
+  async check(title, work) {
+    const { error } = await this.#step(title, work);
+    if (error) this.#fail(title, error instanceof Failure ? `${error.output}\n${error.message}` : error.stack);
+    else this.#passedChecks++;
+    return !error;
+  }
+
+  /** Runs an npm script as a check, and shows its output. */
+  async script(name, ...args) {
+    if (this.#canRun(name)) await this.check(name, () => run('npm', ['run', name, '--', ...args], { show: true }));
+  }
+
+  async cargoTest(...args) {
+    const title = ['cargo test', ...args].join(' ');
+    const work = () => run('cargo', ['test', '--locked', '--workspace', '--no-fail-fast', ...args]);
+    const { output, error } = await this.#step(title, work);
+    if (this.#verbose) for (const line of output.match(/^test .* \.\.\. .*/gm) ?? []) print(line);
+    this.#passedTests += sumOf(/^test result: .* (\d+) passed/gm, output);
+    const details = output.replaceAll(/^test .* ok\n/gm, '');
+    if (error) this.#fail(title, `${details}\n${error.message}`, sumOf(/^test result: .* (\d+) failed/gm, output));
+  }
+
+  /** Runs test files in the given order, each in its own process, with the test runner of Node. */
+  files(sources, { concurrency = availableParallelism(), ...options } = {}) {
+    const runnable = sources.filter((source) => this.#canRun(source));
+    return forEachConcurrently(runnable, concurrency, (source) => this.#file(source, options));
+  }
+
+  /** Prints the summary, whose last line is `N passed, N failed`, and returns the exit code. */
+  report() {
+    if (!this.#verbose) {
+      const slowest = this.#durations.sort((a, b) => b.ms - a.ms).slice(0, 10);
+      print(`\nSlowest steps:\n${slowest.map(({ title, ms }) => `${seconds(ms).padStart(9)}  ${title}`).join('\n')}`);
+    }
+    if (this.#passedTests + this.#failed === 0) this.#fail('the run', 'No test ran.');
+    for (const failure of this.#failures) print(failure);
+    if (this.#skipped.length > 0) print(`\nSkipped:\n  ${this.#skipped.join('\n  ')}`);
+    print(`\nFinished in ${seconds(performance.now() - this.#started)}.`);
+    print(`${this.#passedTests + this.#passedChecks} passed, ${this.#failed} failed`);
+    return this.#failed === 0 ? 0 : 1;
+  }
+
+  async #file(source, { name = this.#name, timeout = WATCHDOG_MS, env }) {
+    const filter = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[^\w ]/g, '\\$&')}`];
+    const args = ['--enable-source-maps', '--test-reporter=spec', ...filter, compiledPath(source)];
+    const step = await this.#step(source, () => run(process.execPath, args, { env, timeout }));
+    const output = stripVTControlCharacters(step.output).replaceAll(/^.* # test name does not match pattern\n/gm, '');
+    if (this.#verbose) for (const line of output.match(/^ *[✔✖] (?!failing tests:).*/gmu) ?? []) print(line);
+    this.#passedTests += sumOf(/^ℹ pass (\d+)$/gm, output);
+    for (const [, test, reason] of output.matchAll(/^ *﹣ (.*) \(.*ms\) # (.*)/gm))
+      this.#skipped.push(`${source}: ${test}: ${reason}`);
+    if (!step.error) return;
+    const details = output.replaceAll(/^ *✔ .*\n|^ℹ \w+ [\d.]+\n/gmu, '');
+    const replay = `${process.env.ERAFT_SEED ? `ERAFT_SEED=${process.env.ERAFT_SEED} ` : ''}npm test -- ${source}`;
+    const failed = sumOf(/^ℹ (?:fail|cancelled) (\d+)$/gm, output);
+    this.#fail(source, `${details}\n${step.error.message}\nreplay: ${replay}`, failed);
+  }
+
+  async #step(title, work) {
+    const started = performance.now();
+    const result = await work().then(
+      (output) => ({ output }),
+      (error) => ({ output: error.output ?? '', error }),
+    );
+    const ms = performance.now() - started;
+    this.#durations.push({ title, ms });
+    print(`  ${result.error ? 'FAIL' : 'ok  '}  ${title} (${seconds(ms)})`);
+    return result;
+  }
+
+  /** A step that fails without a failed test, for example by crashing, counts as one failure. */
+  #fail(title, text, failedTests = 0) {
+    this.#failed += Math.max(failedTests, 1);
+    this.#failures.push(`\n--- FAILED: ${title}\n${text.trim()}`);
+  }
+
+  #canRun(title) {
+    const missing = missingRequirements(title);
+    if (missing.length === 0) return true;
+    const text = `needs ${missing.join(', ')} (see "Tools for the slower tiers" in CONTRIBUTING.md)`;
+    print(`  ${process.env.CI ? 'FAIL' : 'skip'}  ${title} ${text}`);
+    if (process.env.CI) this.#fail(title, text);
+    else this.#skipped.push(`${title} ${text}`);
+    return false;
+  }
+}
+
+/** Runs the files whose path contains `pattern`, or else the tests whose name does. */
+async function runMatching(tests, pattern) {
+  const files = TEST_FILES.filter((source) => source.includes(pattern));
+  if (files.length > 0) return tests.files(files);
+  const sources = TEST_FILES.filter((source) => readFileSync(join(ROOT, source), 'utf8').includes(pattern));
+  await tests.files(sources, { name: pattern });
+  if (/^[\w:]+$/.test(pattern)) await tests.cargoTest(pattern);
+}
+
+await runAsScript(import.meta, async (args) => {
+  const { values, positionals: patterns } = parseArgs({ args, options: OPTIONS, allowPositionals: true });
+  if (values.help) return void process.stdout.write(USAGE);
+  const tiers = values.tier ?? (patterns.length > 0 || values.name ? [] : ['quick']);
+  const unknown = tiers.find((tier) => !Object.hasOwn(TIERS, tier));
+  if (unknown !== undefined) throw new Failure(`there is no tier "${unknown}"\n\n${USAGE}`);
+  if (tiers.length === 0 && patterns.length === 0) patterns.push(values.name);
+  if (values.update) process.env.ERAFT_UPDATE_GOLDEN = '1';
+  if (tiers.includes('nightly')) process.env.ERAFT_SEED ||= String(randomInt(2, 2 ** 30));
+  if (process.env.ERAFT_SEED) print(`ERAFT_SEED=${process.env.ERAFT_SEED}`);
+
+  const tests = new TestRun({ name: values.name, verbose: patterns.length > 0 });
+  if (await tests.check('build', build)) {
+    for (const tier of tiers) await TIERS[tier](tests);
+    for (const pattern of patterns) await runMatching(tests, pattern.replace(/^\.\//, ''));
+  }
+  return tests.report();
+});

@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { test } from 'node:test';
+import { listFiles, ROOT, readText } from '../support/sources.js';
+
+const WORKFLOWS = listFiles('.github/workflows', ['.yml']);
+
+test('the GitHub workflows pass actionlint', () => {
+  assert.ok(WORKFLOWS.length > 0);
+  const { status, stdout, stderr } = spawnSync('actionlint', WORKFLOWS, { cwd: ROOT, encoding: 'utf8' });
+  assert.equal(status, 0, stdout + stderr);
+});
+
+test('the npm scripts that the workflows and CONTRIBUTING.md name exist', () => {
+  const { scripts } = JSON.parse(readText('package.json'));
+  const named = [...WORKFLOWS, 'CONTRIBUTING.md'].flatMap(
+    (path) => readText(path).match(/(?<=npm run )[\w:-]+\w\b(?!:)/g) ?? [],
+  );
+  assert.deepEqual(
+    named.filter((name) => !(name in scripts)),
+    [],
+  );
+});

@@ -1,0 +1,116 @@
+// The end-to-end test of the quick tier: three real processes, used through every interface, while the leader is killed.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Redis } from 'ioredis';
+import { Store } from '../../ts/index.js';
+import { eraft } from '../support/cli.js';
+import { ProcessCluster } from '../support/process-cluster.js';
+
+/** No call should reach this limit, even on a busy machine. */
+const TIMEOUT_MS = 60_000;
+const WRITERS = 8;
+
+/** One way to use the cluster. Both methods throw unless the call succeeds. */
+interface Interface {
+  put(key: string, value: string): Promise<unknown>;
+  get(key: string): Promise<string | null | undefined>;
+}
+
+function overHttp(endpoint: string): Interface {
+  const request = async (key: string, init?: RequestInit): Promise<string> => {
+    const response = await fetch(`http://${endpoint}/v1/kv/${key}?timeout=${TIMEOUT_MS}`, init);
+    const body = await response.text();
+    assert.equal(response.status, 200, body);
+    return body;
+  };
+  return { put: (key, body) => request(key, { method: 'PUT', body }), get: (key) => request(key) };
+}
+
+function overCli(endpoints: readonly string[]): Interface {
+  const env = { ERAFT_ENDPOINTS: endpoints.join(), ERAFT_TIMEOUT_MS: String(TIMEOUT_MS) };
+  const command = async (...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await eraft(args, { env });
+    assert.equal(code, 0, stderr);
+    return stdout.trimEnd();
+  };
+  return { put: (key, value) => command('put', key, value), get: (key) => command('get', key) };
+}
+
+/** Asserts that every interface reads the values that were written to `keys` in `phase`. */
+async function assertVisible(interfaces: Readonly<Record<string, Interface>>, keys: readonly string[], phase: string) {
+  for (const [reader, { get }] of Object.entries(interfaces)) {
+    const values = await Promise.all(keys.map((key) => get(key)));
+    assert.deepEqual(
+      values,
+      keys.map((key) => `${key} ${phase}`),
+      `read through ${reader}`,
+    );
+  }
+}
+
+async function writeAndReadBack(interfaces: Readonly<Record<string, Interface>>, phase: string): Promise<void> {
+  await Promise.all(Object.entries(interfaces).map(([key, { put }]) => put(key, `${key} ${phase}`)));
+  await assertVisible(interfaces, Object.keys(interfaces), phase);
+}
+
+test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when the leader is killed', async (t) => {
+  const cluster = await ProcessCluster.start({ flags: ['--redis-listen', '127.0.0.1:0'] });
+  const cleanUps: (() => unknown)[] = [() => cluster.stop()];
+  t.after(async () => {
+    for (const cleanUp of cleanUps.reverse()) await cleanUp();
+  });
+  await cluster.membershipKnown();
+  const leader = await cluster.leader();
+  const [survivor = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
+
+  const client = (await cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS })).as('utf8', 'utf8');
+  const { replicas } = await client.status();
+  const redis = new Redis(`redis://${replicas.find(({ id }) => id === survivor)?.redisAddress}`);
+  cleanUps.push(() => redis.disconnect());
+  const interfaces = {
+    client: { put: (key, value) => client.put(key, value), get: (key) => client.get(key) },
+    http: overHttp(cluster.endpoints[survivor - 1] ?? ''),
+    redis: { put: (key, value) => redis.set(key, value), get: (key) => redis.get(key) },
+    cli: overCli(cluster.endpoints),
+  } satisfies Record<string, Interface>;
+  await writeAndReadBack(interfaces, 'before');
+
+  // Increments are in flight when the leader dies. Each must return a different value, and none may be skipped.
+  const counted: number[] = [];
+  let hasFailedOver = false;
+  const increment = async (): Promise<void> => {
+    for (let isLast = false; !isLast; ) {
+      isLast = hasFailedOver;
+      counted.push((await client.increment('counter')).value);
+    }
+  };
+  const failOver = async (): Promise<void> => {
+    while (counted.length < 100) await client.get('counter');
+    await cluster.kill(leader);
+    await cluster.leader(leader);
+    hasFailedOver = true;
+  };
+  await Promise.all([failOver(), ...Array.from({ length: WRITERS }, increment)]);
+  assert.deepEqual(
+    counted.toSorted((a, b) => a - b),
+    counted.map((_, i) => i + 1),
+  );
+  await assertVisible(interfaces, Object.keys(interfaces), 'before');
+
+  // The killed node returns as an embedded Store. When the third node is killed too, no quorum exists without it.
+  const peers = Object.fromEntries(
+    cluster
+      .peers()
+      .split(',')
+      .map((peer) => peer.split('=')),
+  );
+  const store = await Store.open({ dir: cluster.dataDir(leader), id: leader, peers, timeoutMs: TIMEOUT_MS });
+  cleanUps.push(() => store.close());
+  const embedded = store.as('utf8', 'utf8');
+  await cluster.kill(third);
+  assert.equal((await embedded.increment('counter')).value, counted.length + 1);
+  await writeAndReadBack(
+    { ...interfaces, store: { put: (key, value) => embedded.put(key, value), get: (key) => embedded.get(key) } },
+    'after',
+  );
+});

@@ -1,0 +1,157 @@
+// The test tiers: which files each one runs, in what order, and what those files need from the machine.
+//
+// The steps of a tier run one after another, so a test in real time never shares the cores with a compiler.
+import { readdirSync } from 'node:fs';
+import { outdatedLoaderFiles } from '../scripts/build.mjs';
+import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs';
+
+/** The sources of all test files, relative to the clone. The build directory may still hold those of deleted tests. */
+export const TEST_FILES = readdirSync(import.meta.dirname, { recursive: true })
+  .filter((path) => path.endsWith('.test.ts'))
+  .map((path) => `test/${path}`)
+  .sort();
+
+/**
+ * Directories and files of test/, by group. A file belongs to the group with the most specific entry for it. A group
+ * starts its files in the order of its entries, so the slowest come first.
+ */
+const GROUPS = {
+  // Virtual time or no time at all: these cannot fail because the machine is busy.
+  quick: [
+    ...['simulation/first-seeds', 'scenarios', 'kv', 'client', 'placement', 'raft', 'simulation', 'fuzz'],
+    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/runner', 'engine/simulation'],
+  ],
+  sim: [
+    ...['simulation/coverage', 'simulation/determinism', 'scenarios/snapshots', 'kv/upgrades', 'scenarios/churn'],
+    ...['scenarios/watch', 'scenarios/shards/by-themselves', 'scenarios/shards/one-link', 'kv/snapshots'],
+  ],
+  manySeeds: ['simulation/seeds'],
+  // Real time, sockets and processes.
+  smoke: ['smoke'],
+  integration: [
+    ...['cli', 'embed', 'redis', 'adapters', 'access', 'tls', 'server', 'engine', 'storage', 'kv/replica'],
+    ...['client/client', 'client/process', 'client/replicas', 'client/web-socket', 'client/web-socket-hostile'],
+    ...['transport/strangers', 'transport/tcp-network'],
+  ],
+  e2e: ['docs', 'cluster', 'page', 'package', 'bench', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
+};
+
+/** What a directory, a file or an npm script needs besides the build. A name that PROBES lacks is a program. */
+const REQUIREMENTS = {
+  bench: ['Linux'],
+  'checks/workflows': ['actionlint'],
+  'cli/advice': ['Linux', 'gcc'],
+  'cluster/disk': ['Linux', 'gcc'],
+  'cluster/kill': ['Linux', 'gcc'],
+  'docs/commands': [
+    'Linux',
+    'user namespaces',
+    'curl',
+    'ip',
+    'jq',
+    'openssl',
+    'prometheus',
+    'promtool',
+    'redis-cli',
+    'systemd-analyze',
+    'Chromium',
+  ],
+  'docs/site': ['Chromium'],
+  'doctor/command': ['Linux', 'gcc', 'prlimit'],
+  'embed/small-disk': ['Linux', 'user namespaces'],
+  'monitoring/alerts': ['promtool'],
+  mutants: ['git'],
+  'page/cluster': ['Chromium'],
+  'page/store': ['Chromium'],
+  'redis/packages': ['redis-cli'],
+  'tls/chains': ['openssl'],
+  'test:endurance': ['Linux', 'gcc'],
+  'test:mutants': ['git'],
+  'test:redis-suite': ['Linux', 'apt-get', 'tclsh'],
+};
+
+const PROBES = {
+  Linux: () => process.platform === 'linux',
+  Chromium: () => succeeds(`command -v '${process.env.CHROMIUM || 'chromium'}'`),
+  'user namespaces': () => succeeds('unshare --map-root-user --mount --net true'),
+};
+
+const isWithin = (file, entry) => file === `test/${entry}.test.ts` || file.startsWith(`test/${entry}/`);
+
+/** Returns the requirements of a test file or an npm script that this machine does not meet. */
+export function missingRequirements(name) {
+  const needed = Object.entries(REQUIREMENTS).filter(([entry]) => entry === name || isWithin(name, entry));
+  return needed.flatMap(([, needs]) => needs).filter((need) => !(PROBES[need]?.() ?? succeeds(`command -v ${need}`)));
+}
+
+/** Returns the files of some groups. It throws for a file without a group and for an entry without a file. */
+function filesOf(...groups) {
+  const entries = Object.values(GROUPS).flat();
+  const entryOf = (file) => entries.filter((entry) => isWithin(file, entry)).sort((a, b) => b.length - a.length)[0];
+  const unassigned = TEST_FILES.find((file) => entryOf(file) === undefined);
+  if (unassigned) throw new Failure(`${unassigned} belongs to no tier: add it to test/tiers.mjs`);
+  const unused = [...entries, ...Object.keys(REQUIREMENTS).filter((entry) => !entry.includes(':'))].find(
+    (entry) => !TEST_FILES.some((file) => isWithin(file, entry)),
+  );
+  if (unused) throw new Failure(`test/tiers.mjs names ${unused}, which has no test file`);
+  return groups
+    .flatMap((group) => GROUPS[group])
+    .flatMap((entry) => TEST_FILES.filter((file) => entryOf(file) === entry));
+}
+
+async function checkLoader() {
+  const outdated = (await outdatedLoaderFiles()).map(([path]) => path);
+  if (outdated.length > 0) throw new Failure(`${outdated.join(' and ')}: run 'npm run build' and commit the result`);
+}
+
+function lint(tests) {
+  return Promise.all([
+    tests.check('biome', () => runPackage('biome', ['ci', '--colors=off', '--error-on-warnings', '.'])),
+    tests.check('types of the web console', () => runPackage('tsc', ['-p', 'page'])),
+    tests.check('cargo fmt', () => run('cargo', ['fmt', '--all', '--check'])),
+    tests.check('cargo clippy', () => run('cargo', ['clippy', '--locked', '--workspace', '--all-targets'])),
+    tests.check('generated loader', checkLoader),
+  ]);
+}
+
+/** Each tier is a function of the `TestRun` in scripts/test.mjs. */
+export const TIERS = {
+  async quick(tests) {
+    await lint(tests);
+    await tests.cargoTest('--lib');
+    await tests.files(filesOf('quick'));
+    await tests.files(filesOf('smoke'));
+  },
+  async rust(tests) {
+    await tests.cargoTest('--test', '*');
+    await tests.cargoTest('--doc');
+  },
+  async sim(tests) {
+    await tests.files(filesOf('sim'));
+    await tests.files(filesOf('manySeeds')); // it uses all cores by itself
+  },
+  integration: (tests) => tests.files(filesOf('integration')),
+  e2e: (tests) => tests.files(filesOf('e2e')),
+  async slow(tests) {
+    await TIERS.rust(tests);
+    await TIERS.sim(tests);
+    await tests.files(filesOf('e2e', 'integration'));
+  },
+  async all(tests) {
+    await TIERS.quick(tests);
+    await TIERS.slow(tests);
+  },
+  soak(tests) {
+    const files = TEST_FILES.filter((file) => isWithin(file, 'cluster'));
+    return tests.files(files, { env: { ERAFT_SOAK: '1' }, timeout: 4 * 3_600_000 });
+  },
+  async nightly(tests) {
+    await TIERS.all(tests);
+    await tests.script('test:simulate', '--from', process.env.ERAFT_SEED, '--minutes', '30');
+    await tests.script('test:mutants');
+    await tests.script('test:fuzz');
+    await TIERS.soak(tests);
+    await tests.script('test:endurance', '--minutes', '60');
+    await tests.script('test:redis-suite');
+  },
+};
