@@ -11,7 +11,7 @@ import { checkPrerequisites } from './lib/prerequisites.mjs';
 import { buildRocksdb } from './lib/rocksdb.mjs';
 
 /** Where napi-derive writes the type definitions of the binding while it compiles. */
-const NATIVE_TYPES = join(TARGET, 'native-types');
+const NATIVE_TYPES = join(TARGET, 'release/native-types');
 
 function readIfExists(path) {
   return existsSync(path) ? readFileSync(path, 'utf8') : undefined;
@@ -44,7 +44,6 @@ async function configureCargo() {
 async function buildAddon() {
   mkdirSync(NATIVE_TYPES, { recursive: true });
   const env = { NAPI_TYPE_DEF_TMP_FOLDER: NATIVE_TYPES };
-  if (!existsSync(join(NATIVE_TYPES, 'eraft-binding'))) env.NAPI_FORCE_BUILD_ERAFT_BINDING = String(Date.now());
   await run('cargo', ['build', '--release', '--locked', '-p', 'eraft-binding'], { env, show: true });
   const [library, addon] = [join(TARGET, LIBRARY), join(ROOT, ADDON)];
   if (existsSync(addon) && statSync(addon).mtimeMs >= statSync(library).mtimeMs) return;

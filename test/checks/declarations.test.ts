@@ -1,4 +1,4 @@
-// The types that are shipped compile with the oldest TypeScript that README.md names, 5.2.
+// The types that are shipped compile with the oldest TypeScript that eraft supports, 5.2.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { importsOf, readText } from '../support/sources.js';

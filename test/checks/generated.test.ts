@@ -1,4 +1,4 @@
-// What is generated and committed equals what its source generates now. (native/index.*: compared by npm test itself.)
+// What is generated and committed equals what its source generates now. test/tiers.mjs checks native/index.*.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
