@@ -7,7 +7,7 @@
 //!          has the split: logs are cut behind what is flushed alone, and a removal flushes first. The split was applied
 //!          here before, so it is committed, and so is everything in front of it: it is applied again.
 //! Rests:   `engine/upkeep.rs`, `store/removal.rs`; where nobody's log has such a record, `open` refuses the folder.
-//! Checked: engine_split.rs, engine_remove.rs: the power fails at every file operation.
+//! Checked: tests/engine/split.rs, tests/engine/remove.rs: the power fails at every file operation.
 
 use std::path::Path;
 

@@ -11,7 +11,7 @@
 //!          and the host asks the others before it gives one.
 //! Rests:   `Wal::rebase`; a host that takes `Damaged` for what it is, and neither votes nor acknowledges before it has
 //!          everything back.
-//! Checked: tests/engine_repair.rs.
+//! Checked: tests/engine/repair.rs.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -16,7 +16,7 @@
 //!          the same name has another one, and is refused at the handshake. Two forgotten members of three hear each other
 //!          alone, which is too few to begin; nor is a member of the old cluster taken for one of the new.
 //! Rests:   `backup` is the id of a snapshot, or of a recovery, drawn at random; how many a blank replica asks (ts/host/members/membership.ts).
-//! Checked: tests/engine_restore.rs; test/cli/backup.test.ts.
+//! Checked: tests/engine/restore.rs; test/cli/backup.test.ts.
 
 use std::fmt;
 use std::io;

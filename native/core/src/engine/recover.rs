@@ -5,7 +5,7 @@
 //! Why:     what its store has applied is copied, and all entries behind it are evaluated upon that, whether they are
 //!          known to be committed or not: the lost majority may have confirmed any of them.
 //! Rests:   the caller names the snapshots that have arrived and were not installed, if they go beyond the log of their group.
-//! Checked: tests/engine_recover.rs; test/cli/recover.test.ts.
+//! Checked: tests/engine/recover.rs; test/cli/recover.test.ts.
 //!
 //! SAFETY: the survivor stays a member of its old cluster, until another folder takes its place.
 //! Claim:   whoever gives up, or is interrupted, can start it as before.

@@ -11,7 +11,7 @@
 //!          (`is_low`), that is used for one last flush, and no new writes are accepted before the space is kept again. What
 //!          still comes then has an empty memtable.
 //! Not:     whoever fills the disk in the moment between, or the second in which the store has taken more than was kept.
-//! Checked: engine_disks.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
+//! Checked: tests/engine/disks.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -6,7 +6,7 @@
 //!          the identity last: a folder with a mark and without identity is refused, and can be restored into again. One with
 //!          both is complete, and opening it removes the mark before anything is served.
 //! Rests:   `Store::count_as`, whose note has the log begin behind the backup; the folder was empty, which is checked under its lock.
-//! Checked: engine_restore.rs, where the power fails at every file operation.
+//! Checked: tests/engine/restore.rs, where the power fails at every file operation.
 
 use std::io;
 use std::path::{Path, PathBuf};

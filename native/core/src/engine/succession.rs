@@ -14,7 +14,7 @@
 //!          into their place, each time the identity last, when the rest is durable. So the place of the old identity
 //!          tells how far an interrupted opening has come.
 //! Rests:   the folder's lock; `before-recovery` does not exist when it begins (`prepare`).
-//! Checked: engine_recover.rs, which is interrupted before each of the operations.
+//! Checked: tests/engine/recover.rs, which is interrupted before each of the operations.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@
 //! Claim:   a crash right after any truncation finds every record behind the store's index in the log.
 //! Why:     `truncate` is asked for min(what the owner allows, flushed index as read from the persisted tier).
 //! Rests:   `Store::flushed` never runs ahead of the disk.
-//! Checked: tests/engine_crash.rs, which crashes between any two steps.
+//! Checked: tests/engine/crash.rs, which crashes between any two steps.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -130,7 +130,7 @@ impl Upkeep {
 /// Claim:   it says that it is full only as long as it is.
 /// Why:     whoever hears so refuses writes, so that no write comes which would find the space that there is again. So a
 ///          flush that found none is tried again by itself, and one that succeeds takes the word back.
-/// Checked: tests/engine_disks.rs, a_store_that_was_full_finds_out_by_itself.
+/// Checked: tests/engine/disks.rs, a_store_that_was_full_finds_out_by_itself.
 fn is_due(core: &Core) -> bool {
     let again = core.upkeep.again_ms.load(Ordering::Relaxed);
     again != 0 && core.clock.ms() >= again

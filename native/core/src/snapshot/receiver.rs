@@ -184,7 +184,7 @@ impl Receiver {
     ///          has torn or lost fails its checksum, and is asked for again. What is sound may be in the page cache alone, and
     ///          taken for clean by the kernel after a sync that had failed, so it is written again, as it stands.
     /// Rests:   `Verifier`; writing a sector with the bytes that it has cannot tear it.
-    /// Checked: snapshot_receive.rs, where the power fails, or a sync does, at every operation.
+    /// Checked: tests/snapshot/receive.rs, where the power fails, or a sync does, at every operation.
     fn resume(&mut self, check: &mut dyn FnMut(Row<'_>) -> bool) -> Result<(), SnapshotError> {
         let length = self
             .file

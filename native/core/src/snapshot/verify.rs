@@ -6,7 +6,7 @@
 //!          of chunks and rows and a checksum over the checksums of the header and of every chunk, in order: a chunk
 //!          that is missing, comes twice, or is of another snapshot changes it.
 //! Rests:   CRC32C finds accidents; it does not keep out who can forge. Peers are let in by their certificates.
-//! Checked: snapshot_format.rs, which flips every byte, cuts at every length, and swaps parts of two snapshots.
+//! Checked: tests/snapshot/format.rs, which flips every byte, cuts at every length, and swaps parts of two snapshots.
 
 use std::path::{Path, PathBuf};
 

@@ -84,7 +84,7 @@ impl Writer {
     /// Claim:   after a crash at any moment, `path` names nothing, what it named before, or all of this.
     /// Why:     the bytes are synced before the name is given, and the name is synced before anybody is told.
     /// Rests:   renaming is atomic (`sys`); a failed sync is never tried again: the file is given up.
-    /// Checked: snapshot_crash_making.rs, snapshot_receive.rs, at every file operation.
+    /// Checked: tests/snapshot/crash_making.rs, tests/snapshot/receive.rs, at every file operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
         let mut rest = Vec::new();
         let written = self.encoder.finish(&mut rest);

@@ -180,7 +180,7 @@ impl<'a> Burst<'a> {
     ///          behind it. Revisions ascend, whatever the record says. Both follow from the log alone.
     /// Rests:   all replicas take the same batches for malformed: a version with other commands must put them into records of
     ///          another kind, at which older ones stop.
-    /// Checked: store_burst.rs, what_no_leader_makes_is_refused_by_all_alike.
+    /// Checked: tests/store/burst.rs, what_no_leader_makes_is_refused_by_all_alike.
     fn payload(
         &mut self,
         payload: &[u8],

@@ -5,7 +5,7 @@
 //! Why:     changes are told for those keys alone. Further keys are added only to a page that has reached the end of the history,
 //!          out of the same view.
 //! Rests:   a split ends a page, so the group still has the range then.
-//! Checked: store_history.rs
+//! Checked: tests/store/history.rs
 
 use flatbuffers::FlatBufferBuilder;
 

@@ -6,7 +6,7 @@
 //!          from the log, however it is cut into bursts. Not covered is where the rows stand. Both hashes map
 //!          different states to different states when they take one byte, so that one differing byte is never lost.
 //! Rests:   `store.rs`, whose results are those of the log; nothing else is ever written under a group's prefix.
-//! Checked: tests/store_digest.rs.
+//! Checked: tests/store/digest.rs.
 
 use rocksdb::ReadOptions;
 

@@ -217,7 +217,7 @@ impl Drafts {
     // Claim:   a batch of somebody else is never applied in it, takes no number, learns nothing of it, and does not keep it alive.
     // Why:     ids are revisions, which anybody can guess. The secret is 64 random bits, and is compared before anything else.
     // Rests:   secrets travel in batches and stay in the log. The state, and so any backup, has a proof alone (`proof`).
-    // Checked: tests/store_sessions.rs; test/server/idempotency.test.ts.
+    // Checked: tests/store/sessions.rs; test/server/idempotency.test.ts.
     /// The verdict on a batch, and the session's last applied sequence after it. Naming a session is using it.
     ///
     /// `obstacle` is asked last: what was applied before its keys have left is answered as applied.

@@ -10,7 +10,7 @@
 //!          holds what the burst left there: it is cut in front of the first such key.
 //! Rests:   the deletions of a call that fails are undone, so `undo` forgets what that call noted. While a closed burst is not
 //!          written, no range is walked (`Busy`). A group whose state is replaced gets a new front.
-//! Checked: store_evaluate.rs, ranges_that_are_known_to_be_empty; store_model.rs.
+//! Checked: tests/store/evaluate.rs, ranges_that_are_known_to_be_empty; tests/store/model.rs.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -8,7 +8,7 @@
 //! Why:     commands compare with the time of their record, reads with that of their view. Both are in the log, and never go back.
 //!          The command that deletes compares as well, so it spares a key that was written again since it was found.
 //! Rests:   values are opened by `Burst::current` or `Stored::open_at`.
-//! Checked: store_expiry.rs
+//! Checked: tests/store/expiry.rs
 
 use super::StoreError;
 use super::burst::Burst;

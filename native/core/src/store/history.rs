@@ -8,7 +8,7 @@
 //! Why:     positions are handed out by `keep`, and by reading on from there. The first change that is not recorded after that
 //!          moves `floor` behind all of them.
 //! Rests:   pages and head are written in one batch with the changes themselves.
-//! Checked: store_history.rs
+//! Checked: tests/store/history.rs
 
 use super::StoreError;
 use super::database::Database;

@@ -8,7 +8,7 @@
 //! Claim:   it is given only while its key is absent; renewed and released only by the claim that it was given to.
 //! Why:     a claim holds it as long as the key lives with the revision that the claim got. Revisions of a key only rise.
 //! Rests:   a part of a split counts on from the revisions of the whole; a restored cluster from far behind its backup.
-//! Checked: store_locks.rs
+//! Checked: tests/store/locks.rs
 
 use super::StoreError;
 use super::burst::Burst;

@@ -122,7 +122,7 @@ impl Store {
     /// Claim:   it is what a view would show that was made at this moment.
     /// Why:     while no write is pending, and none can begin, that view would have this state and the latest sequence number. Of a
     ///          snapshot `find` needs nothing but its number.
-    /// Checked: `store_concurrent.rs`, peeks during writes.
+    /// Checked: `tests/store/concurrent.rs`, peeks during writes.
     fn peek_recent(
         &self,
         group: u32,

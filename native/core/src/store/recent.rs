@@ -7,7 +7,7 @@
 //!          `n` and at most `m`: then no write of the key lies between the two snapshots, whichever of them is older.
 //! Rests:   there is one writer, whose numbers grow. A snapshot that holds a write was taken after RocksDB had published it,
 //!          which the note precedes, so who reads over that snapshot sees the note. Keys that share a note only miss more.
-//! Checked: `store_concurrent.rs`, where readers take values from each other during writes; the tests below.
+//! Checked: `tests/store/concurrent.rs`, where readers take values from each other during writes; the tests below.
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::hint::black_box;

@@ -6,7 +6,7 @@
 //!          or before: a group that it has split off has its state by then, and needs this log no more. So the log
 //!          is forgotten only afterwards; until that is done, the tombstone says that it is still under way.
 //! Rests:   nobody evaluates or writes the group's records meanwhile (the engine's exclusion).
-//! Checked: store_removal.rs; engine_remove.rs, where the power fails at every file operation.
+//! Checked: tests/store/removal.rs; tests/engine/remove.rs, where the power fails at every file operation.
 
 use super::keys::{METADATA, installed_key, state_key, tombstone_key};
 use super::representation::Representation;

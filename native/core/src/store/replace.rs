@@ -6,7 +6,7 @@
 //!          far it is applied. RocksDB's memtables reach the disk in order, so a crash leaves the old row, or the new one and
 //!          all of its state. Who reads goes on in the space where it began, which stays as long as that.
 //! Rests:   nobody evaluates or writes the group's records while it changes over (the engine's exclusion).
-//! Checked: `store_replace.rs`; `snapshot_crash.rs`, which crashes between any two steps.
+//! Checked: `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two steps.
 
 use std::sync::atomic::Ordering;
 

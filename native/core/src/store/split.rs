@@ -12,7 +12,7 @@
 //!          one gives up the keys all the same.
 //! Rests:   no record is evaluated behind a split before that is written (`Busy`). States come and go under the lock of `writing`
 //!          alone, and only when no closed burst could make the same group (`write_closed`).
-//! Checked: store_split.rs; engine_split.rs, where the power fails at every file operation.
+//! Checked: tests/store/split.rs; tests/engine/split.rs, where the power fails at every file operation.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@
 //!          log, to the same end.
 //! Rests:   records are handed over when they are committed and on this disk (the engine); nothing that decides a
 //!          result comes from elsewhere than log and state.
-//! Checked: `store_model.rs`, where bursts, writes and crashes fall anywhere; `store_evaluate.rs`.
+//! Checked: `tests/store/model.rs`, where bursts, writes and crashes fall anywhere; `tests/store/evaluate.rs`.
 //!
 //! `writing.rs` has the second step. Locks, in this order: `writing`, for as long as a write lasts; that of the group in `fronts`, for a call of evaluate; `published`, for moments.
 

@@ -46,7 +46,7 @@ impl ReadView {
         // Why:     it points into the allocation of the `Arc`, which moving the `Arc` does not move, and which lives at
         //          least as long as the clone in `database`, the field that is dropped last.
         // Rests:   the order of the fields of `PinnedSnapshot`; `snapshot` is private and never handed out as 'static.
-        // Checked: `store_reads.rs`, a view that outlives its store.
+        // Checked: `tests/store/reads.rs`, a view that outlives its store.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
         let (memory, all) = snapshot_options(&snapshot);
         PinnedSnapshot {

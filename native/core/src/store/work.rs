@@ -10,7 +10,7 @@
 //!          the record itself has written costs nothing to look at; it is known by its place, wherever bursts begin. Nothing
 //!          is looked at for the sake of results alone, as only some replicas make them.
 //! Rests:   nothing spent is given back, not even when a transaction is undone.
-//! Checked: `store_limits.rs`, the_bound_of_a_record_does_not_depend_on_bursts; `store_model.rs`.
+//! Checked: `tests/store/limits.rs`, the_bound_of_a_record_does_not_depend_on_bursts; `tests/store/model.rs`.
 
 use super::StoreError;
 use super::rows::{OVER_LIMIT, Outcome, TOO_MUCH_WORK};

@@ -145,7 +145,7 @@ impl Store {
     ///          number from which on the write is visible is known before it begins, and a snapshot that is taken under
     ///          the lock of `published` either has that number or is from before. What is pending stays until it is published.
     /// Rests:   RocksDB makes a batch visible as a whole; one writer at a time, by the lock of `writing`.
-    /// Checked: the assertion; `store_concurrent.rs`, views during writes.
+    /// Checked: the assertion; `tests/store/concurrent.rs`, views during writes.
     fn write_batch(
         &self,
         closed: &[Closed],

@@ -9,7 +9,7 @@
 //!          items all the same: their checksum covers the records' checksums, not their bytes.
 //! Rests:   frames behind the last sound one were never acknowledged, or are counted as missing by the sequence of what
 //!          follows: another frame, or the next segment's header.
-//! Checked: tests/wal_repair.rs, every bit of a small log.
+//! Checked: tests/wal/repair.rs, every bit of a small log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@
 //!          its submission and its frame. Recovery forgets the group where it meets the item. That item stays as long as any
 //!          older frame, since segments go from the oldest on. Later checkpoints do not know the group, so it costs nothing.
 //! Rests:   only the one that writes takes groups away, between two of its frames.
-//! Checked: tests/wal_forget.rs: crashes at every operation, with groups that come back.
+//! Checked: tests/wal/forget.rs: crashes at every operation, with groups that come back.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@
 //!          the early hard state carries the commit index of what is written, and each commit goes with the last
 //!          record of its batch.
 //! Rests:   terms never go back and a term's vote never changes (`submit` refuses both).
-//! Checked: tests/wal_votes.rs (early_vote_carries_the_old_commit).
+//! Checked: tests/wal/votes.rs (early_vote_carries_the_old_commit).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -10,7 +10,7 @@
 //!          (`gather`), so recovery meets both in the order of submission. Until the base is durable, checkpoints speak of
 //!          what is, and no segment goes that holds entries of the group (`State::oldest_needed`).
 //! Rests:   the submitter has the snapshot's state on disk before it comes here (the engine).
-//! Checked: tests/wal_rebase.rs: a model, crashes at every operation, every bit of a small log.
+//! Checked: tests/wal/rebase.rs: a model, crashes at every operation, every bit of a small log.
 
 use std::sync::Arc;
 

@@ -169,7 +169,7 @@ pub fn recover(
 ///          cache by a process that ended; worse, its sync may have failed, and then the kernel takes its pages for
 ///          clean, so that a sync alone would succeed and save nothing. Written again they are dirty again.
 /// Rests:   a sector is written whole or not at all, and these hold the same bytes before and after.
-/// Checked: tests/wal_crash.rs (a_failed_sync_is_not_believed_after_a_restart).
+/// Checked: tests/wal/crash.rs (a_failed_sync_is_not_believed_after_a_restart).
 fn write_again(
     candidate: &Candidate,
     bytes: &[u8],

@@ -12,7 +12,7 @@
 //!          touched, and each step can be done again. (4) Files are renamed; the one that the cut lies in is copied first.
 //! Rests:   the note tells old segments from new ones: those behind the cut are old until its stage is `SetAside`.
 //!          The host neither votes nor acknowledges for a group with `GroupState::damage`.
-//! Checked: tests/wal_repair.rs: every bit of a small log, every operation of a repair, against the history of the log.
+//! Checked: tests/wal/repair.rs: every bit of a small log, every operation of a repair, against the history of the log.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;

@@ -25,7 +25,7 @@ impl Writer {
     ///          the older segment up to that sequence and no further. Then the older one is also cut off.
     /// Rests:   after recovery nothing is written but through here; the cut comes after the new segment is durable.
     /// And:     a shortage on the way leaves everything as it was. The file has no segment's name by then, so nobody reads it.
-    /// Checked: tests/wal_crash.rs (crashes while recovering from crashes); tests/wal_full.rs.
+    /// Checked: tests/wal/crash.rs (crashes while recovering from crashes); tests/wal/full.rs.
     pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<Turn, WalError> {
         let number = self.segment + 1;
         assert!(

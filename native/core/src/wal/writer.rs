@@ -7,7 +7,7 @@
 //! Rests:   a sync that fails is never repeated and nothing is written after it (`fail`). The seal is the one write
 //!          without a sync of its own, and no frame ever follows it in its file. A write that met a shortage is done again
 //!          from its beginning, at the same place: no sync has told anybody of it.
-//! Checked: tests/wal_crash.rs (a crash at every operation), tests/wal_damage.rs (every bit of a small log).
+//! Checked: tests/wal/crash.rs (a crash at every operation), tests/wal/damage.rs (every bit of a small log).
 
 use std::io::IoSlice;
 use std::sync::Arc;

@@ -14,7 +14,7 @@
 //! Why:     the right to evaluate is held by whoever does, inline or not, and nobody evaluates inline while a job is queued.
 //!          A call starts behind `group.evaluated`, which moves only after the store has taken the records before.
 //! Rests:   the store takes the records of a call as a whole or not at all; one engine has one apply queue.
-//! Checked: tests/engine_apply.rs, tests/engine_crash.rs.
+//! Checked: tests/engine/apply.rs, tests/engine/crash.rs.
 //!
 //! SAFETY: nothing is read before it is written, and nothing evaluated is forgotten.
 //! Claim:   at `group.applied` = n, a read sees all records up to n and none behind; those come to be written.
@@ -22,7 +22,7 @@
 //!          burst closed in the store and its demand in the queue, so the apply thread tries again until the engine fails.
 //!          The log is cut behind what the store has flushed, which is never more than `applied`.
 //! Rests:   the store writes closed bursts in order; `Store::write` leaves nothing behind that was evaluated before it.
-//! Checked: tests/engine_evaluate.rs.
+//! Checked: tests/engine/evaluate.rs.
 
 mod queue;
 mod steps;

@@ -9,12 +9,12 @@
 //!          told only behind the last step.
 //! Rests:   `store/replace.rs`; the log keeps what follows an entry that it holds with the same term, and drops everything else
 //!          (`Wal::rebase`).
-//! Checked: snapshot_crash.rs, where the power fails at every file operation and between any two steps.
+//! Checked: tests/snapshot/crash.rs, where the power fails at every file operation and between any two steps.
 //!
 //! SAFETY: an older snapshot never wins.
 //! Claim:   what is applied never goes back.
 //! Why:     `begin` refuses an index that is evaluated, and asks again when apply is excluded.
-//! Checked: engine_install_refused.rs, `an_older_snapshot_changes_nothing` and the test behind it.
+//! Checked: tests/engine/install_refused.rs, `an_older_snapshot_changes_nothing` and the test behind it.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;

@@ -5,7 +5,7 @@
 //! Why:     rows and applied index are read over one view of RocksDB, which a burst changes as a whole. Term, time and
 //!          revision stand beside the index; the membership is the latest one that was saved for an index up to it.
 //! Rests:   `store/store.rs`.
-//! Checked: engine_snapshot.rs, with applies between any two chunks.
+//! Checked: tests/engine/snapshot.rs, with applies between any two chunks.
 
 use super::{
     Asker, MADE_SUFFIX, Task, Turn, Work, busy, file, folder, snapshot_error, tidy, with_suffix,

@@ -5,7 +5,7 @@
 //! Claim:   it is the state of one moment, not before the request came in.
 //! Why:     each stream has a view of its own, opened by the request or its cut; none is shared with a snapshot that was begun before.
 //! Rests:   as `make.rs`.
-//! Checked: engine_snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
+//! Checked: tests/engine/snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@
 //!          and tells its changes only from then on. So a wide batch happens at its record, like any other one.
 //! Rests:   a loan that was released, be it before it had arrived, is not borrowed afterwards; and it is forgotten only when all its
 //!          keys are back (ts/kv/loans/attempt.ts, settle.ts).
-//! Checked: store_loans.rs; test/scenarios/shards/transactions.test.ts
+//! Checked: tests/store/loans.rs; test/scenarios/shards/transactions.test.ts
 
 mod home;
 mod ledger;

@@ -58,7 +58,7 @@ impl Burst<'_> {
     /// SAFETY: anybody may bring a parcel, at any time and more than once.
     /// Claim:   each change is written once, in order, and under a revision that this group has passed.
     /// Why:     a parcel counts only if it is the next one of a loan that is still open. No later loan has the same name.
-    /// Checked: store_loans.rs
+    /// Checked: tests/store/loans.rs
     pub(super) fn take_back(&mut self, command: &Command<'_>, revision: u64) -> Answer {
         let parcel = Parcel::decode(command.value)?;
         let done = Some((0, self.context.place.scope.end.clone()));

@@ -1,0 +1,3 @@
+//! Validation of client commands.
+
+mod verify;
