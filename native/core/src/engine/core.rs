@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::apply::ApplyQueue;
 use super::births::Births;
+use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use super::identity::Identity;
 use super::lock::{FolderLock, write_error};
@@ -367,6 +368,7 @@ fn log_failed(error: &WalError) -> EngineError {
         "check the disk, then start the replica again",
         "no confirmed write was lost",
     )
+    .with_cause(Cause::LogWriteFailed)
 }
 
 /// A store's refusal of a request, for the one who asked.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::cause::Cause;
+
 /// The codes of `ts/base/errors.ts` that native code answers with. `wire` is the number there; a test compares both tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
@@ -115,6 +117,8 @@ impl AsRef<str> for ErrorCode {
 pub struct EngineError {
     pub code: ErrorCode,
     pub message: String,
+    /// Set where the code alone does not identify the failure.
+    pub cause: Option<Cause>,
 }
 
 impl EngineError {
@@ -122,6 +126,14 @@ impl EngineError {
         EngineError {
             code,
             message: message.into(),
+            cause: None,
+        }
+    }
+
+    pub(super) fn with_cause(self, cause: Cause) -> EngineError {
+        EngineError {
+            cause: Some(cause),
+            ..self
         }
     }
 
@@ -137,7 +149,7 @@ impl EngineError {
             "eraft: {what}\n  why:  {why}\n  do:   {remedy}\n  code: {}; {touched}",
             code.name()
         );
-        EngineError { code, message }
+        EngineError::new(code, message)
     }
 
     pub fn closed() -> EngineError {

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use super::identity::{IDENTITY_FILE, Identity};
 use super::lock::io_error;
@@ -49,6 +50,7 @@ pub(super) fn identify(
         if !identity.blank && !has_files(fs, &dir.join(LOG_FOLDER))? {
             return Err(lost(
                 dir,
+                Cause::LogMissing,
                 "its log is gone, and with it the votes and entries that this replica has promised to keep",
             ));
         }
@@ -57,6 +59,7 @@ pub(super) fn identify(
     if has_file(fs, dir, RESTORING_FILE)? {
         return Err(lost(
             dir,
+            Cause::RestoreInterrupted,
             "a backup was being restored into it, and that was interrupted: restore into it again",
         ));
     }
@@ -64,6 +67,9 @@ pub(super) fn identify(
         if has_files(fs, &dir.join(folder))? {
             return Err(lost(
                 dir,
+                Cause::IdentityMissing {
+                    subdirectory: folder,
+                },
                 &format!("it has a {folder} but no identity file"),
             ));
         }
@@ -96,7 +102,7 @@ fn has_files(fs: &dyn FileSystem, folder: &Path) -> Result<bool, EngineError> {
 }
 
 /// Log, store or identity of a folder do not belong together.
-pub(super) fn lost(dir: &Path, why: &str) -> EngineError {
+pub(super) fn lost(dir: &Path, cause: Cause, why: &str) -> EngineError {
     EngineError::told(
         ErrorCode::DataDamaged,
         &format!("cannot open {}: parts of it are missing", dir.display()),
@@ -104,4 +110,5 @@ pub(super) fn lost(dir: &Path, why: &str) -> EngineError {
         "put the whole folder back as it was, or restore a backup",
         "nothing was changed",
     )
+    .with_cause(cause)
 }

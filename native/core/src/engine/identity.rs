@@ -22,6 +22,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use super::lock::io_error;
 use crate::sys::{self, FileSystem};
@@ -161,17 +162,22 @@ impl Identity {
         replica: u32,
         founders: Option<[u8; 16]>,
     ) -> Result<(), EngineError> {
-        let mismatch = |whose: &str, why: &str, remedy: &str| {
+        let mismatch = |cause: Cause, whose: &str, why: &str, remedy: &str| {
             Err(EngineError::told(
                 ErrorCode::DataMismatch,
                 &format!("cannot open {}: it belongs to {whose}", dir.display()),
                 why,
                 remedy,
                 "nothing was changed",
-            ))
+            )
+            .with_cause(cause))
         };
         if replica != 0 && replica != self.replica {
             return mismatch(
+                Cause::WrongReplica {
+                    found: self.replica,
+                    expected: replica,
+                },
                 &format!("replica {}, not to replica {replica}", self.replica),
                 "every replica has a data folder of its own",
                 "correct the id or the folder",
@@ -179,6 +185,7 @@ impl Identity {
         }
         if founders.is_some_and(|asked| asked != restored_founders(self.founders, self.backup)) {
             return mismatch(
+                Cause::WrongCluster,
                 "another cluster",
                 "its data was created with another list of peers or another cluster name; a folder of a cluster does not open without `peers`",
                 "start it with the same peers and clusterName as then, or with another folder; \

@@ -87,7 +87,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
 /// One snapshot, or those of several shards.
 fn backup(fs: &dyn FileSystem, path: &Path) -> Result<Object, EngineError> {
     let mut shards = Reader::open_all(fs, path).map_err(|e| snapshot_error(&e))?;
-    let missing = missing(&shards).unwrap_or_default();
+    let missing = missing(&shards).map_or_else(String::new, |defect| defect.to_string());
     let mut object = match &mut shards[..] {
         [only] => snapshot(only)?,
         shards => {

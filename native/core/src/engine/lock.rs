@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
+use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use crate::sys::{self, FileSystem, Lock};
 
@@ -86,6 +87,9 @@ fn locked(dir: &Path, holder: &str) -> EngineError {
         &remedy,
         "nothing was changed",
     )
+    .with_cause(Cause::Locked {
+        pid: holder.parse().ok(),
+    })
 }
 
 /// An operating system's refusal, told with the path it is about.
@@ -123,4 +127,5 @@ fn refusal(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
         remedy,
         "no confirmed write was changed",
     )
+    .with_cause(Cause::Io(error.kind()))
 }

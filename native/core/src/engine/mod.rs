@@ -13,6 +13,7 @@ mod agreement;
 mod apply;
 mod attachment;
 mod births;
+mod cause;
 mod core;
 mod damaged;
 mod disk;
@@ -48,6 +49,7 @@ use std::thread::{self, JoinHandle};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::attachment::{Attachment, Progress, ReadOutcome, Stats};
+pub use self::cause::{BackupDefect, Cause};
 use self::core::Core;
 pub use self::disk::{
     copy_memory, crash_memory, forget_memory, limit_memory, limit_memory_sessions, memory_files,

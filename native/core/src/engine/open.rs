@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use super::cause::Cause;
 use super::core::{Clock, Core, CoreParts, Group, Listeners, store_error};
 use super::disk::{self, Disk};
 use super::error::{EngineError, ErrorCode};
@@ -223,6 +224,7 @@ fn recover(
     if store.groups().iter().any(|group| !known.contains(group)) {
         return Err(lost(
             dir,
+            Cause::GroupMissingFromLog,
             "its store holds data of which its log knows nothing: the log was emptied or replaced",
         ));
     }
@@ -233,6 +235,11 @@ fn recover(
             if applied.index < log.compacted_index {
                 return Err(lost(
                     dir,
+                    Cause::StoreBehindLog {
+                        group,
+                        applied_index: applied.index,
+                        compacted_index: log.compacted_index,
+                    },
                     &format!(
                         "its store ends at entry {} of group {group}, its log begins behind entry {}: the store was \
                          emptied or is an older copy",
@@ -243,6 +250,11 @@ fn recover(
             if flushed > log.last_index {
                 return Err(lost(
                     dir,
+                    Cause::LogBehindStore {
+                        group,
+                        flushed_index: flushed,
+                        last_index: log.last_index,
+                    },
                     &format!(
                         "its store contains entry {flushed} of group {group}, its log ends at entry {}: the log was \
                          emptied or is an older copy",

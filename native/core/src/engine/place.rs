@@ -6,6 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use super::identity::Identity;
 use super::lock::{LOCK_FILE, io_error};
@@ -53,7 +54,7 @@ pub(super) fn gone(what: &str, why: &str) -> EngineError {
         "put the folder back as it was and start again; without it this replica has lost its data: see \"A replica is down\" in \
          docs/operations.md",
         "what was written in the last seconds may be on no disk of this replica",
-    )
+    ).with_cause(Cause::FilesRemoved)
 }
 
 fn is_gone(error: &io::Error) -> bool {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Engine;
+use super::cause::Cause;
 use super::core::store_error;
 use super::disk;
 use super::error::{EngineError, ErrorCode};
@@ -93,7 +94,8 @@ fn check_whole(shards: &[Reader], of: &Path) -> Result<(), EngineError> {
         &format!("the backup is incomplete: {missing}"),
         "use another backup",
         "nothing was changed",
-    ))
+    )
+    .with_cause(Cause::InvalidBackup(missing)))
 }
 
 /// Can another cluster begin with this state, and with `conf` as its membership?

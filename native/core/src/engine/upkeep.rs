@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashSet;
 
+use super::cause::Cause;
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
 use super::reserve;
@@ -237,13 +238,16 @@ fn work(core: &Core, flush: bool) {
             core.upkeep.flush_refusals.fetch_add(1, Ordering::Relaxed);
         }
         Err(error) => {
-            return core.fail(EngineError::told(
-                ErrorCode::Failed,
-                "the store cannot be flushed, and this replica has stopped",
-                &error.to_string(),
-                "check the disk, then start the replica again",
-                "no confirmed write was lost",
-            ));
+            return core.fail(
+                EngineError::told(
+                    ErrorCode::Failed,
+                    "the store cannot be flushed, and this replica has stopped",
+                    &error.to_string(),
+                    "check the disk, then start the replica again",
+                    "no confirmed write was lost",
+                )
+                .with_cause(Cause::StoreFlushFailed),
+            );
         }
     };
     truncate(core);

@@ -1,6 +1,6 @@
 //! Results before the write: what reads see meanwhile, what brings the write about, and what a failed one or a crash takes.
 
-use eraft_core::engine::{Attachment, Engine, ErrorCode, Options, memory_store};
+use eraft_core::engine::{Attachment, Cause, Engine, ErrorCode, Options, memory_store};
 
 use crate::support::batches::{Batch, GROUP, Log, Reply, Row};
 use crate::support::engines::*;
@@ -164,7 +164,7 @@ fn a_write_that_never_succeeds_ends_the_replica_and_takes_nothing() {
         held.step().unwrap();
     }
     let failure = held.failure().expect("failed");
-    assert!(failure.message.contains("cannot be written"), "{failure}");
+    assert_error(&failure, ErrorCode::Failed, Cause::StoreWriteFailed);
     close(held);
     store.refuse_writes(0);
     let held = open(memory(&name)).unwrap();
@@ -185,7 +185,7 @@ fn a_flush_that_fails_ends_the_replica_and_takes_nothing() {
     held.flush().unwrap();
     while held.step().unwrap() {}
     let failure = held.failure().expect("failed");
-    assert!(failure.message.contains("cannot be flushed"), "{failure}");
+    assert_error(&failure, ErrorCode::Failed, Cause::StoreFlushFailed);
     close(held);
     let held = open(memory(&name)).unwrap();
     held.apply(GROUP, 1, false).unwrap();

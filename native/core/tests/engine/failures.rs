@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 
-use eraft_core::engine::{Attachment, Engine, ErrorCode, Notify, Options};
+use eraft_core::engine::{Attachment, Cause, Engine, ErrorCode, Notify, Options};
 use eraft_core::record::KIND_BLANK;
 
 use crate::support::batches::{Batch, GROUP, Log};
@@ -21,11 +21,11 @@ fn an_unknown_record_kind_stops_the_replica_before_it() {
     held.apply(GROUP, 3, true).unwrap();
     settle(&held);
     let failure = held.failure().expect("failed");
-    assert_eq!(failure.code, ErrorCode::CannotApply);
-    assert!(
-        failure.message.contains("group 1 cannot be applied"),
-        "{failure}"
-    );
+    let cause = Cause::ApplyFailed {
+        group: GROUP,
+        index: 2,
+    };
+    assert_error(&failure, ErrorCode::CannotApply, cause);
     assert_eq!(held.poll().failed, ErrorCode::CannotApply.wire());
     assert_eq!(
         refusal(held.submit(&[], hard_state(2, 1, 0))),
@@ -51,13 +51,15 @@ fn a_failed_log_fails_the_engine() {
     while held.step().unwrap() {}
     assert_eq!(held.poll().durable, 0);
     assert_eq!(held.poll().failed, ErrorCode::Failed.wire());
-    let told = held.failure().unwrap().message;
-    assert!(told.contains("this replica has stopped"), "{told}");
+    let failure = held.failure().unwrap();
+    assert_error(&failure, ErrorCode::Failed, Cause::LogWriteFailed);
     assert_eq!(
         refusal(held.submit(&[], hard_state(2, 1, 0))),
         ErrorCode::Failed
     );
 }
+
+const PANIC_PAYLOAD: &str = "injected panic";
 
 /// Notify that panics at its first call from a thread of this name.
 fn panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
@@ -67,7 +69,7 @@ fn panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
         inner(); // before the panic: a call that was lost would leave the test waiting
         let here = std::thread::current();
         if here.name() == Some(thread) && !done.swap(true, Ordering::SeqCst) {
-            panic!("a defect, for this test");
+            panic!("{PANIC_PAYLOAD}");
         }
     };
     (Box::new(notify), calls)
@@ -93,11 +95,9 @@ fn a_panic_in_a_thread_ends_the_engine_and_not_the_process() {
         }
         wait(&held, &calls, || held.poll().failed != 0);
         let failure = held.failure().unwrap();
+        assert_eq!(failure.code, ErrorCode::Failed);
         assert!(failure.message.contains(thread), "{failure}");
-        assert!(
-            failure.message.contains("a defect, for this test"),
-            "{failure}"
-        );
+        assert!(failure.message.contains(PANIC_PAYLOAD), "{failure}");
         assert_eq!(
             refusal(held.submit(&[], hard_state(2, 1, 0))),
             ErrorCode::Failed

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eraft_core::engine::{ErrorCode, OPENINGS_FILE, Options, memory_files};
+use eraft_core::engine::{Cause, ErrorCode, OPENINGS_FILE, Options, memory_files};
 
 use crate::support::batches::{self, GROUP, Log};
 use crate::support::engines::*;
@@ -52,8 +52,7 @@ fn a_folder_that_was_removed_or_exchanged_ends_the_replica() {
         held.flush().unwrap();
         settle(&held);
         let error = held.failure().expect("it is noticed");
-        assert_eq!(error.code, ErrorCode::Failed);
-        assert!(error.message.contains("is gone"), "{}", error.message);
+        assert_error(&error, ErrorCode::Failed, Cause::FilesRemoved);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eraft_core::engine::{ErrorCode, Options, memory_files};
+use eraft_core::engine::{Cause, ErrorCode, Options, memory_files};
 use eraft_core::snapshot::Received;
 use eraft_core::sys::{self, FileSystem};
 
@@ -191,12 +191,7 @@ fn a_write_that_fails_changes_nothing_until_the_new_state_is_in_force() {
         held.step().unwrap();
     }
     let failure = held.failure().unwrap();
-    assert!(
-        failure
-            .message
-            .contains("opening the folder goes on with the installation"),
-        "{failure}"
-    );
+    assert_error(&failure, ErrorCode::Failed, Cause::SnapshotInstallFailed);
     assert_eq!(held.poll().failed, ErrorCode::Failed.wire());
     held.engine().close(true);
     let again = open(second(&to)).unwrap();

@@ -1,8 +1,13 @@
-//! One opener among processes. Alone in its process: a child that is being forked holds every open lock until it execs.
+//! The data directory lock excludes other processes.
+//!
+//! The child process briefly inherits the lock files of concurrent tests. That is harmless, because an engine unlocks
+//! its file explicitly instead of only closing it.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+
+use eraft_core::engine::{Cause, ErrorCode};
 
 use crate::support::engines::*;
 
@@ -23,11 +28,9 @@ fn one_opener_among_processes() {
     let output = other.stdout.as_mut().unwrap();
     BufReader::new(output).read_line(&mut line).unwrap();
     fs::write(dir.path().join("LOCK"), "4121\n").unwrap();
-    let refused = open(here.clone()).err().expect("refused").message;
-    assert!(
-        refused.contains("another eraft is using it (pid 4121)"),
-        "{refused}"
-    );
+    let refused = open(here.clone()).err().expect("refused");
+    let cause = Cause::Locked { pid: Some(4121) };
+    assert_error(&refused, ErrorCode::DataLocked, cause);
     drop(other.stdin.take());
     other.wait().unwrap();
     drop(open(here).unwrap());

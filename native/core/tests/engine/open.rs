@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use eraft_core::engine::{Attachment, Engine, ErrorCode, IDENTITY_FILE, Options};
+use eraft_core::engine::{
+    Attachment, Cause, Engine, EngineError, ErrorCode, IDENTITY_FILE, Options,
+};
 
 use crate::support::batches::{self, GROUP, Log};
 use crate::support::engines::*;
@@ -29,8 +31,8 @@ fn fill(held: &Attachment) {
     assert_eq!(held.flushed(GROUP).unwrap(), 10);
 }
 
-fn message(options: Options) -> String {
-    open(options).err().expect("refused").message
+fn open_error(options: Options) -> EngineError {
+    open(options).err().expect("refused")
 }
 
 #[test]
@@ -74,7 +76,11 @@ fn another_cluster_or_replica_is_refused_and_nothing_changes() {
         replica: 2,
         ..on_disk(dir.path())
     };
-    assert!(message(other).contains("it belongs to replica 1, not to replica 2"));
+    let cause = Cause::WrongReplica {
+        found: 1,
+        expected: 2,
+    };
+    assert_error(&open_error(other), ErrorCode::DataMismatch, cause);
     assert_eq!(fs::read(dir.path().join(IDENTITY_FILE)).unwrap(), before);
     drop(open(on_disk(dir.path())).expect("the refusals have let the folder go"));
 }
@@ -83,15 +89,11 @@ fn another_cluster_or_replica_is_refused_and_nothing_changes() {
 fn one_opener_in_this_process() {
     let dir = tempfile::tempdir().unwrap();
     let held = open(on_disk(dir.path())).unwrap();
-    let refused = message(on_disk(
+    let refused = open_error(on_disk(
         &dir.path().join("../").join(dir.path().file_name().unwrap()),
     ));
-    let pid = std::process::id();
-    assert!(
-        refused.contains(&format!("this process (pid {pid})")),
-        "{refused}"
-    );
-    assert!(refused.contains("ERAFT_DATA_LOCKED"));
+    let pid = Some(std::process::id());
+    assert_error(&refused, ErrorCode::DataLocked, Cause::Locked { pid });
     close(held);
     drop(open(on_disk(dir.path())).unwrap());
 }
@@ -129,8 +131,11 @@ fn data_without_an_identity_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     close(open(on_disk(dir.path())).unwrap());
     fs::remove_file(dir.path().join(IDENTITY_FILE)).unwrap();
-    let refused = message(on_disk(dir.path()));
-    assert!(refused.contains("a log but no identity"), "{refused}");
+    let refused = open_error(on_disk(dir.path()));
+    let cause = Cause::IdentityMissing {
+        subdirectory: "log",
+    };
+    assert_error(&refused, ErrorCode::DataDamaged, cause);
 }
 
 #[test]
@@ -140,17 +145,14 @@ fn an_emptied_log_is_refused() {
     fill(&held);
     close(held);
     fs::rename(dir.path().join("log"), dir.path().join("elsewhere")).unwrap();
-    let refused = message(on_disk(dir.path()));
-    assert!(refused.contains("its log is gone"), "{refused}");
+    let refused = open_error(on_disk(dir.path()));
+    assert_error(&refused, ErrorCode::DataDamaged, Cause::LogMissing);
     // With files, but of another life: the store knows more than the log.
     let other = tempfile::tempdir().unwrap();
     close(open(on_disk(other.path())).unwrap());
     fs::rename(other.path().join("log"), dir.path().join("log")).unwrap();
-    let refused = message(on_disk(dir.path()));
-    assert!(
-        refused.contains("ERAFT_DATA_DAMAGED") && refused.contains("the log was"),
-        "{refused}"
-    );
+    let refused = open_error(on_disk(dir.path()));
+    assert_error(&refused, ErrorCode::DataDamaged, Cause::GroupMissingFromLog);
     // Put back together, all is well.
     fs::remove_dir_all(dir.path().join("log")).unwrap();
     fs::rename(dir.path().join("elsewhere"), dir.path().join("log")).unwrap();
@@ -182,11 +184,13 @@ fn an_older_copy_of_the_log_is_refused() {
     close(held);
     fs::remove_dir_all(&log_folder).unwrap();
     fs::rename(&copy, &log_folder).unwrap();
-    let refused = message(on_disk(dir.path()));
-    assert!(
-        refused.contains("contains entry 11 of group 1, its log ends at entry 10"),
-        "{refused}"
-    );
+    let refused = open_error(on_disk(dir.path()));
+    let cause = Cause::LogBehindStore {
+        group: GROUP,
+        flushed_index: 11,
+        last_index: 10,
+    };
+    assert_error(&refused, ErrorCode::DataDamaged, cause);
 }
 
 #[test]
@@ -223,8 +227,18 @@ fn an_emptied_store_is_replayed_or_refused() {
     }
     close(held);
     fs::remove_dir_all(dir.path().join("store")).unwrap();
-    let refused = message(on_disk(dir.path()));
-    assert!(refused.contains("the store was emptied"), "{refused}");
+    let refused = open_error(on_disk(dir.path()));
+    assert_eq!(refused.code, ErrorCode::DataDamaged);
+    let Some(Cause::StoreBehindLog {
+        group,
+        applied_index,
+        compacted_index,
+    }) = refused.cause
+    else {
+        panic!("{refused:?}")
+    };
+    assert_eq!((group, applied_index), (GROUP, 0));
+    assert!((1..=log.index).contains(&compacted_index));
 }
 
 #[test]
@@ -256,11 +270,9 @@ fn a_folder_without_permission_is_an_io_error() {
     }
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let refused = message(on_disk(&dir.path().join("data")));
-    assert!(
-        refused.contains("ERAFT_IO") && refused.contains("permission"),
-        "{refused}"
-    );
+    let refused = open_error(on_disk(&dir.path().join("data")));
+    let cause = Cause::Io(std::io::ErrorKind::PermissionDenied);
+    assert_error(&refused, ErrorCode::Io, cause);
 }
 
 #[test]

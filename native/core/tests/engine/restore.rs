@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use eraft_core::engine::{
-    Attachment, ErrorCode, Options, crash_memory, forget_memory, inspect_files, memory_files,
-    restore_folder,
+    Attachment, Cause, ErrorCode, Options, crash_memory, forget_memory, inspect_files,
+    memory_files, restore_folder,
 };
 use eraft_core::snapshot::Reader;
 use eraft_core::sys::{self, Fault, FileSystem, Open};
@@ -144,8 +144,7 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
     let Err(refusal) = open(stranger) else {
         panic!("another cluster's folder was opened");
     };
-    assert_eq!(refusal.code, ErrorCode::DataMismatch);
-    assert!(refusal.message.contains("another cluster"), "{refusal}");
+    assert_error(&refusal, ErrorCode::DataMismatch, Cause::WrongCluster);
 }
 
 #[test]
@@ -160,7 +159,7 @@ fn a_damaged_file_a_folder_in_use_and_a_missing_cluster_change_nothing() {
         let refusal = restore_folder(&file, Vec::new(), restored(&name)).unwrap_err();
         assert_eq!(refusal.code, ErrorCode::DataDamaged, "byte {at}");
         assert!(
-            refusal.message.contains("/backup/file is damaged at byte"),
+            matches!(&refusal.cause, Some(Cause::SnapshotDamaged { file: at, .. }) if *at == file),
             "{refusal}"
         );
         assert!(
@@ -251,8 +250,9 @@ fn power_fails_at_every_operation_of_restoring() {
         let what = format!("operation {operation} ({told:?})");
         match open(restored(&name)) {
             Err(error) => {
-                assert!(
-                    error.message.contains("backup was being restored"),
+                assert_eq!(
+                    error.cause,
+                    Some(Cause::RestoreInterrupted),
                     "{what}: {error}"
                 );
                 refused += 1;

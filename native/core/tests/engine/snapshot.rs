@@ -324,10 +324,7 @@ fn a_damaged_one_is_found_when_it_is_read_and_not_offered_again() {
     let (status, message) = answer(&held, 7);
     assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire()));
     let message = String::from_utf8(message).unwrap();
-    assert!(
-        message.contains("0000000000000001.snap is damaged at byte"),
-        "{message}"
-    );
+    assert!(message.contains(path.to_str().unwrap()), "{message}");
     assert_eq!(held.latest_snapshot(GROUP).unwrap(), None);
     assert_ne!(create(&held).id, info.id, "another one can be made");
 }

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use eraft_core::command::{Split, kind};
 use eraft_core::engine::{
-    Attachment, EngineError, ErrorCode, Options, memory_files, recover_folder, restore_folder,
+    Attachment, BackupDefect, Cause, EngineError, ErrorCode, Options, memory_files, recover_folder,
+    restore_folder,
 };
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::snapshot::{Reader, snapshot_name};
@@ -134,38 +135,40 @@ fn an_incomplete_backup_is_refused_and_says_what_it_lacks() {
     let [first, second, third] = &backup()[..] else {
         panic!("three shards")
     };
-    for (shards, lacks) in [
-        (vec![first], r#"the keys from "h" on are not in it"#),
-        (vec![first, second], r#"the keys from "p" on are not in it"#),
-        (
-            vec![second, third],
-            r#"the keys from the first up to "h" are not in it"#,
-        ),
-        (
-            vec![first, third],
-            r#"the keys from "h" up to "p" are not in it"#,
-        ),
-        (
-            vec![first, second, second],
-            r#"the keys from "h" on come twice"#,
-        ),
-        (
-            vec![first, second, third, third],
-            r#"the keys from "p" on come twice"#,
-        ),
+    let missing = |start: &str, end: Option<&str>| BackupDefect::MissingKeys {
+        start: start.into(),
+        end: end.map(Vec::from),
+    };
+    let duplicate = |start: &str| BackupDefect::DuplicateKeys {
+        start: start.into(),
+    };
+    for (shards, defect) in [
+        (vec![first], missing("h", None)),
+        (vec![first, second], missing("p", None)),
+        (vec![second, third], missing("", Some("h"))),
+        (vec![first, third], missing("h", Some("p"))),
+        (vec![first, second, second], duplicate("h")),
+        (vec![first, second, third, third], duplicate("p")),
     ] {
         let bytes: Vec<u8> = shards.into_iter().flatten().copied().collect();
         let refused = restore(&disk_name("incomplete"), &bytes).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::DataDamaged);
-        assert!(refused.message.contains(lacks), "{refused}");
+        assert_error(
+            &refused,
+            ErrorCode::DataDamaged,
+            Cause::InvalidBackup(defect),
+        );
     }
     let mut all = [&first[..], second, third].concat();
     let place = first.len() + second.len() - 50;
     all[place] ^= 1;
     let refused = restore(&disk_name("damaged"), &all).unwrap_err();
-    let at = refused.message.split("at byte ").nth(1).expect("a place");
-    let at: usize = at.split(':').next().unwrap().parse().unwrap();
-    assert!((first.len()..=place).contains(&at), "{refused}");
+    let Some(Cause::SnapshotDamaged { offset, .. }) = refused.cause else {
+        panic!("{refused:?}")
+    };
+    assert!(
+        (first.len()..=place).contains(&(offset as usize)),
+        "{refused}"
+    );
     for length in [first.len() + 7, first.len() + 200, all.len() - 8] {
         let refused = restore(&disk_name("cut"), &all[..length]).unwrap_err();
         assert_eq!(refused.code, ErrorCode::DataDamaged, "{length}");

@@ -217,11 +217,11 @@ fn a_refused_call_leaves_the_open_burst_as_it_was() {
 /// A defect is an error like another: nothing has changed, and the process lives.
 #[test]
 fn a_panic_refuses_the_record_it_met() {
+    const PAYLOAD: &str = "injected panic";
     let mut m = Machine::new();
     let first = m.log.record(&[Batch::new().append(b"k", b"a")]);
-    let mut records = views(&first).chain(std::iter::from_fn(|| -> Option<_> {
-        panic!("a defect, for this test")
-    }));
+    let mut records =
+        views(&first).chain(std::iter::from_fn(|| -> Option<_> { panic!("{PAYLOAD}") }));
     let mut results = Vec::new();
     let refused = m
         .store()
@@ -229,7 +229,7 @@ fn a_panic_refuses_the_record_it_met() {
     let Err(StoreError::Log { index: 2, what }) = refused else {
         panic!("{refused:?}")
     };
-    assert!(what.contains("a defect, for this test"), "{what}");
+    assert!(what.contains(PAYLOAD), "{what}");
     assert!(results.is_empty());
     drop(records);
     m.records.push(first);

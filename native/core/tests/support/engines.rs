@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use eraft_core::engine::{
-    ANSWER_HEAD_BYTES, Attachment, Compression, Engine, EngineError, ErrorCode, Notify, Options,
-    RESULT_HEAD_BYTES, ReadOutcome,
+    ANSWER_HEAD_BYTES, Attachment, Cause, Compression, Engine, EngineError, ErrorCode, Notify,
+    Options, RESULT_HEAD_BYTES, ReadOutcome,
 };
 use eraft_core::wal::HardState;
 
@@ -68,6 +68,12 @@ pub fn refusal<T>(outcome: Result<T, EngineError>) -> ErrorCode {
         Ok(_) => panic!("not refused"),
         Err(error) => error.code,
     }
+}
+
+/// Asserts the code and the cause of an error.
+#[track_caller]
+pub fn assert_error(error: &EngineError, code: ErrorCode, cause: Cause) {
+    assert_eq!((error.code, &error.cause), (code, &Some(cause)), "{error}");
 }
 
 pub fn hard_state(term: u64, vote: u64, commit: u64) -> Vec<(u32, HardState)> {

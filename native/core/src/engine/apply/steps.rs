@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::queue::{Due, Job};
 use crate::engine::births;
+use crate::engine::cause::Cause;
 use crate::engine::core::{Core, Group};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::panics::caught;
@@ -212,7 +213,7 @@ fn apply_failed(group: u32, index: u64, why: &str) -> EngineError {
         why,
         "an eraft that knows the entry's kind and version goes on from here; damage needs a copy from another replica",
         "the store holds nothing of that entry, nor of any behind it",
-    )
+    ).with_cause(Cause::ApplyFailed { group, index })
 }
 
 pub(super) fn write_failed(groups: &[u32], why: &str) -> EngineError {
@@ -228,4 +229,5 @@ pub(super) fn write_failed(groups: &[u32], why: &str) -> EngineError {
         "check the disk, then start the replica again",
         "no confirmed write was lost",
     )
+    .with_cause(Cause::StoreWriteFailed)
 }

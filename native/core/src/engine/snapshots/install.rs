@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use super::base::{applied_of, scope_of, submit_base};
 use super::{Asker, Task, Turn, Work, busy, file, is_unreadable, snapshot_error};
 use crate::engine::births;
+use crate::engine::cause::Cause;
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::identity::Identity;
@@ -293,5 +294,5 @@ fn failed(base: &LogBase, error: &EngineError) -> EngineError {
         &error.message,
         "check the device and its file system, then start again: opening the folder goes on with the installation",
         "what this replica had is in the snapshot, or as it was",
-    )
+    ).with_cause(Cause::SnapshotInstallFailed)
 }

@@ -38,6 +38,7 @@ pub use self::catalog::SnapshotInfo;
 pub(super) use self::remove::remove_files;
 use self::work::{Task, Turn, Work};
 pub(crate) use self::work::{run, step};
+use super::cause::Cause;
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
 use super::queues::{Answer, Queues};
@@ -262,5 +263,14 @@ pub(super) fn snapshot_error(error: &SnapshotError) -> EngineError {
         SnapshotError::Full { .. } => ErrorCode::DiskFull,
         SnapshotError::Io { .. } => ErrorCode::Io,
     };
-    EngineError::new(code, error.to_string())
+    let converted = EngineError::new(code, error.to_string());
+    match error {
+        SnapshotError::Damaged { file, offset, .. } => {
+            converted.with_cause(Cause::SnapshotDamaged {
+                file: file.clone(),
+                offset: *offset,
+            })
+        }
+        _ => converted,
+    }
 }

@@ -1,0 +1,67 @@
+//! Machine-readable causes of engine errors.
+
+use std::io;
+use std::path::PathBuf;
+
+/// Distinguishes failures that share an [`ErrorCode`](super::ErrorCode), independently of the wording of the message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be this process.
+    Locked { pid: Option<u32> },
+    /// The data directory belongs to replica `found`.
+    WrongReplica { found: u32, expected: u32 },
+    /// The data directory belongs to another cluster.
+    WrongCluster,
+    /// The subdirectory has files, but the identity file is missing.
+    IdentityMissing { subdirectory: &'static str },
+    /// The replica has taken part in a cluster, but has no log files.
+    LogMissing,
+    /// The store has a group that the log does not have.
+    GroupMissingFromLog,
+    /// The log was compacted beyond the store's applied index.
+    StoreBehindLog {
+        group: u32,
+        applied_index: u64,
+        compacted_index: u64,
+    },
+    /// The store has flushed entries beyond the end of the log.
+    LogBehindStore {
+        group: u32,
+        flushed_index: u64,
+        last_index: u64,
+    },
+    /// Restoring a backup into the data directory did not complete.
+    RestoreInterrupted,
+    /// Files were removed or replaced while the engine was running.
+    FilesRemoved,
+    /// The operating system returned an error.
+    Io(io::ErrorKind),
+    /// A committed entry cannot be applied.
+    ApplyFailed { group: u32, index: u64 },
+    /// Writing or syncing the log failed.
+    LogWriteFailed,
+    /// A write to the store failed on every retry.
+    StoreWriteFailed,
+    /// Flushing the store failed.
+    StoreFlushFailed,
+    /// Installing a snapshot failed too late to be undone. The next open resumes it.
+    SnapshotInstallFailed,
+    /// A snapshot or backup file is corrupt at this byte offset.
+    SnapshotDamaged { file: PathBuf, offset: u64 },
+    /// The snapshots in a backup do not cover each key exactly once.
+    InvalidBackup(BackupDefect),
+}
+
+/// Why a sequence of snapshots is not the backup of a whole store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupDefect {
+    /// A snapshot holds cluster metadata where client data is expected.
+    SystemRows,
+    /// No snapshot covers `start..end`. An `end` of `None` is the end of the key space.
+    MissingKeys {
+        start: Vec<u8>,
+        end: Option<Vec<u8>>,
+    },
+    /// The snapshot that begins at `start` overlaps an earlier one.
+    DuplicateKeys { start: Vec<u8> },
+}
