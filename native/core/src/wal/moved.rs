@@ -12,7 +12,8 @@
 //!          as well, behind its copy, since the frames are written one after the other.
 //! Rests:   a group is left alone while a replacement, or a new beginning, of its log is on its way to the disk: until then,
 //!          the old entries count, though they are not among those that are submitted.
-//! Checked: tests/wal/moved.rs: the plain model, crashes at every operation, every bit of a small log; tests/wal/moved_full.rs.
+//! Checked: tests/wal/moved.rs: the plain model, crashes at every operation, every bit of a small log;
+//!          tests/wal/moved_full.rs.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;

@@ -23,7 +23,7 @@ fn an_unknown_record_kind_stops_the_replica_before_it() {
     let failure = held.failure().expect("failed");
     let cause = Cause::ApplyFailed {
         group: GROUP,
-        index: 2,
+        index: 1,
     };
     assert_error(&failure, ErrorCode::CannotApply, cause);
     assert_eq!(held.poll().failed, ErrorCode::CannotApply.wire());

@@ -91,10 +91,6 @@ impl Story {
         }
     }
 
-    pub fn record(&self, group: u32, index: u64) -> &[u8] {
-        &self.records[&(group, index)]
-    }
-
     /// The next record of a group. False: there is none.
     pub fn advance(
         &mut self,
