@@ -24,4 +24,8 @@ mod redis;
 pub mod snapshot;
 pub mod store;
 pub mod sys;
+mod test_seed;
 pub mod wal;
+
+#[doc(hidden)]
+pub use test_seed::test_seed;

@@ -1,7 +1,5 @@
 //! The targets without libFuzzer: the corpus, each of its inputs cut at every byte, and random edits from a seed.
 
-use std::hash::{BuildHasher, RandomState};
-
 use super::*;
 use crate::engine::Hex;
 use crate::panics::caught;
@@ -14,11 +12,7 @@ macro_rules! tests {
     ($($name:ident: $target:expr, $walks:expr;)*) => {$(
         #[test]
         fn $name() {
-            let seed = match std::env::var("ERAFT_SEED") {
-                Ok(text) => text.parse().expect("ERAFT_SEED is a number"),
-                Err(_) => RandomState::new().hash_one(0),
-            };
-            eprintln!("replay: ERAFT_SEED={seed} cargo test --release -p eraft-core --lib bounded::{}", stringify!($name));
+            let seed = crate::test_seed();
             $target.iter().for_each(|decoder| fuzz(decoder, seed, $walks));
         }
     )*};

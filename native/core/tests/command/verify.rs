@@ -241,7 +241,7 @@ fn walk(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("command_verify", 3000))]
+    #![proptest_config(seeds::config(3000))]
 
     #[test]
     fn random_commands_never_pass_wrongly(batch in any_batch()) {

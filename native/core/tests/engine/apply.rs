@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use eraft_core::engine::{Attachment, Engine, ErrorCode, Options};
 
 use crate::support::batches::{Batch, GROUP, Log};
 use crate::support::engines::*;
+use crate::support::waiting::{HANG_TIMEOUT, wait_until};
 
 #[test]
 fn nothing_is_applied_that_is_not_on_this_disk() {
@@ -213,12 +213,10 @@ fn the_call_is_coalesced_until_it_is_armed_again() {
     for n in 0..100 {
         ticket = submit(&held, &mut log, &[put(n, n)]).unwrap().0;
     }
-    woken.recv_timeout(Duration::from_secs(30)).unwrap();
+    woken.recv_timeout(HANG_TIMEOUT).unwrap();
     // Not armed again: however much becomes durable, nobody calls.
     let second = Attachment::new(held.engine().clone(), Some(signal().0)).unwrap();
-    while second.poll().durable < ticket {
-        std::thread::yield_now();
-    }
+    wait_until(|| second.poll().durable >= ticket);
     assert_eq!(calls.load(Ordering::SeqCst), 1);
     held.poll();
     let ticket = submit(&held, &mut log, &[put(1, 1)]).unwrap().0;

@@ -1,14 +1,12 @@
 //! Compactions of a store on real files, which rest while they run.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{Store, StoreOptions};
 
 use crate::support::batches::{Batch, GROUP, Log, views};
 use crate::support::stores::{BLIND, IDENTITY};
+use crate::support::waiting::wait_until;
 
 const FLUSHES: usize = 14; // compaction begins at 12 files
 const KEYS: usize = 64;
@@ -34,15 +32,7 @@ fn round(n: usize) -> Batch {
 }
 
 fn until_merged(store: &Store, folder: &tempfile::TempDir) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let status = store.status();
-        if status.compactions_running == 0 && files(folder) < 12 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{status:?}");
-        thread::yield_now();
-    }
+    wait_until(|| store.status().compactions_running == 0 && files(folder) < 12);
 }
 
 #[test]
@@ -125,11 +115,7 @@ fn the_space_of_a_group_that_goes_comes_back_although_its_sibling_stays() {
     let kept = store.digest(GROUP).unwrap();
     store.remove(2, 1).unwrap();
     store.clear_left().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while store.status().bytes > before * 2 / 3 {
-        assert!(Instant::now() < deadline, "{before}, {:?}", store.status());
-        thread::yield_now();
-    }
+    wait_until(|| store.status().bytes <= before * 2 / 3);
     store.flush().unwrap(); // forgets the digest, too
     assert_eq!(store.digest(GROUP).unwrap(), kept);
 }

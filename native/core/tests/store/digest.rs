@@ -85,7 +85,7 @@ fn applied_in(drafts: &[Draft], bursts: &[usize]) -> Machine {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("store_digest", 200))]
+    #![proptest_config(seeds::config(200))]
 
     #[test]
     fn bursts_and_crashes_do_not_show(

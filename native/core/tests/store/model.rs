@@ -235,7 +235,7 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("store_model", 400))]
+    #![proptest_config(seeds::config(400))]
 
     #[test]
     fn the_store_does_what_the_model_does(steps in prop::collection::vec(step(), 1..40)) {

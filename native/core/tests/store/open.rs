@@ -8,6 +8,7 @@ use eraft_core::store::{Applied, Compression, Store, StoreError, StoreOptions};
 
 use crate::support::batches::{self, Batch, GROUP, Log, TIME, views};
 use crate::support::stores::{BLIND, IDENTITY};
+use crate::support::waiting::wait_until;
 
 fn open(path: &Path) -> Result<Store, StoreError> {
     Store::open(
@@ -82,10 +83,10 @@ fn a_background_flush_is_seen() {
         );
     }
     // The last record fills no memtable: waiting for everything before it must be enough.
-    while store.flushed(GROUP) == 0 {
+    wait_until(|| {
         store.refresh_flushed().unwrap();
-        std::thread::yield_now();
-    }
+        store.flushed(GROUP) > 0
+    });
     let flushed = store.flushed(GROUP);
     drop(store);
     let store = open(folder.path()).unwrap();

@@ -303,7 +303,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("store_split_model", 250))]
+    #![proptest_config(seeds::config(250))]
 
     #[test]
     fn any_history_of_groups(steps in prop::collection::vec(step(), 1..60)) {

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
 use eraft_core::engine::{
     ANSWER_HEAD_BYTES, Attachment, Cause, Compression, Engine, EngineError, ErrorCode, Notify,
@@ -13,6 +12,7 @@ use eraft_core::engine::{
 use eraft_core::wal::HardState;
 
 use super::batches::{Batch, Entry, GROUP, Log, Reply, read_batch, read_result, reply};
+use super::waiting::HANG_TIMEOUT;
 
 pub const MIB: usize = 1 << 20;
 
@@ -202,7 +202,7 @@ pub fn wait(held: &Attachment, calls: &Receiver<()>, done: impl Fn() -> bool) {
             return;
         }
         calls
-            .recv_timeout(Duration::from_secs(30))
+            .recv_timeout(HANG_TIMEOUT)
             .expect("no call although something was to come");
     }
 }

@@ -17,3 +17,4 @@ pub mod shards;
 pub mod snapshots;
 pub mod stores;
 pub mod stories;
+pub mod waiting;

@@ -114,7 +114,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("wal_crash", 300))]
+    #![proptest_config(seeds::config(300))]
 
     /// Kills between any two bursts, against the plain model. Proptest prints the smallest failing list of actions.
     #[test]

@@ -45,7 +45,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("wal_forget", 300))]
+    #![proptest_config(seeds::config(300))]
 
     /// Against the plain model. Proptest prints the smallest failing list of actions.
     #[test]

@@ -206,7 +206,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config("wal_moved", 200))]
+    #![proptest_config(seeds::config(200))]
 
     /// Against the plain model. Proptest prints the smallest failing list of actions.
     #[test]

@@ -11,6 +11,7 @@ use eraft_core::sys::{self, *};
 use eraft_core::wal::*;
 
 use crate::support::logs::*;
+use crate::support::waiting::wait_until;
 
 /// A log with threads, and a channel that receives something at each notification.
 fn start(
@@ -90,9 +91,7 @@ fn group_commit() {
     let before = wal.status().sync_count;
     let gate = fs.gate.lock();
     let mut ticket = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    while wal.status().sync_pending_micros == 0 {
-        std::thread::yield_now();
-    }
+    wait_until(|| wal.status().sync_pending_micros > 0);
     for index in 2..=60 {
         ticket = wal.submit(entries(1, index..=index, 1)).unwrap();
     }
@@ -116,9 +115,7 @@ fn idleness_covers_the_last_frame() {
     let syncs = wal.status().sync_count;
     let ticket = wal.submit(entries(1, 1..=1, 1)).unwrap();
     wait_for(&wal, ticket, &notified);
-    while wal.status().sync_count < syncs + 2 {
-        std::thread::yield_now();
-    }
+    wait_until(|| wal.status().sync_count >= syncs + 2);
     drop(wal);
     let path = Path::new(DIR).join("0000000000000001.log");
     let bytes = sys::read_file(&fs, &path).unwrap();
