@@ -142,7 +142,7 @@ export class Tls {
       this.material = old; // so it is tried again
       return (error as Error).message;
     }
-    this.logger.info('new TLS files are in use', { name: this.material.name });
+    this.logger.info('new TLS files are in use', { event: 'tls-reloaded', name: this.material.name });
     return '';
   }
 }

@@ -49,10 +49,13 @@ export async function runReplica(
   const failed = new Promise<EraftError>((done) => replica.events.once('failed', done));
   const found = isNew ? `new data folder ${dataDir}, without any data` : 'data recovered';
   logger.info(`${found}; serving clients on ${server.address}`, {
+    event: 'serving',
+    address: server.address,
     peers: config.peerListen ?? 'none',
     ...(config.redis && { redis: server.redisAddress }),
     ...(config.tls && { tls: config.tls.optional ? 'optional' : 'required' }),
     dataDir,
+    isNew,
     pollMicros,
     cluster: replica.clusterId || 'new',
     version: VERSION,
@@ -75,7 +78,7 @@ export async function runReplica(
   await server.leave(replica);
   await replica.close();
   clearTimeout(late);
-  logger.info('stopped');
+  logger.info('stopped', { event: 'stopped' });
   return typeof end === 'string' ? EXIT.ok : EXIT.failure;
 }
 

@@ -98,6 +98,7 @@ export class Admission {
     this.#news = new ConfNews(this.membership, options.logger);
     if (saved.damaged !== undefined)
       options.logger.error('the log of this replica was damaged: it does not vote until it is repaired', {
+        event: 'log-damaged',
         replica: id,
         where: saved.damaged.description,
       });
@@ -255,7 +256,7 @@ export class Admission {
     if (repair.phase === 'whole') {
       this.#openings.accountForAll();
       storage.setRepaired(group);
-      logger.info('the log is repaired: this replica votes again', { replica: id });
+      logger.info('the log is repaired: this replica votes again', { event: 'log-repaired', replica: id });
       network.announce();
     } else logger.info('the damaged log of this replica is being repaired', { replica: id, phase: repair.phase });
     return true;
@@ -331,7 +332,7 @@ export class Admission {
   onTrouble(id: ReplicaId, trouble: Trouble | null): void {
     const wasLetGo = this.#isLetGo;
     this.book.peers.set(id, { ...this.book.factsOf(id), trouble });
-    if (this.#isLetGo && !wasLetGo) this.#o.logger.warn(this.#remarks.letGo);
+    if (this.#isLetGo && !wasLetGo) this.#o.logger.warn(this.#remarks.letGo, { event: 'removed' });
     this.#judgeTwins();
     if (trouble === null) return;
     const { by, code, about, why } = trouble;

@@ -1,4 +1,5 @@
 import type { Logger } from '../../base/logger.js';
+import { confStateOf } from '../../proto/group-conf.js';
 import type { Membership } from './membership.js';
 
 /** Says in the log who belongs to the cluster, and which feature level is in force, when that changes. */
@@ -20,7 +21,10 @@ export class ConfNews {
     const { id: replica, described, conf } = this.#membership;
     const { number, since } = conf.level;
     const isNews = described !== '' && described !== this.#members;
-    if (isNews) this.#logger.info(`members of the cluster: ${described}`, { replica });
+    if (isNews) {
+      const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
+      this.#logger.info(`members of the cluster: ${described}`, { replica, voters });
+    }
     if (number > this.#level) {
       const what = `feature level ${number} is in force: versions of eraft before ${since} are refused from now on`;
       this.#logger.info(what, { replica });

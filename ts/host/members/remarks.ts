@@ -50,7 +50,7 @@ export class Remarks {
     this.#expelled =
       `replica ${this.#id} was removed from its cluster, and takes no part any more: stop it and delete its data folder. ` +
       'To bring this machine back, start it with an empty folder and --join';
-    this.#logger.warn(this.#expelled);
+    this.#logger.warn(this.#expelled, { event: 'removed' });
   }
 
   disowned(why: string, uid: Uid): void {

@@ -86,7 +86,8 @@ export class Reach<W> {
     this.#missed.set(id, { count, at: now });
     const wasBroken = this.#brokenAt.has(id);
     this.#judge(now);
-    if (!wasBroken && this.#brokenAt.has(id)) this.#o.logger.warn(MAKES_WAY, { replica: id, away: this.#away });
+    if (!wasBroken && this.#brokenAt.has(id))
+      this.#o.logger.warn(MAKES_WAY, { event: 'yielding-leadership', replica: id, away: this.#away });
     if ([...this.#missed.values()].some((each) => each.count > 0))
       for (const node of reached) words.tell(node, { what: 'misses', group: first.id, conf: this.#conf, count });
     if (this.#brokenAt.get(id) === now) for (const group of this.#o.groups()) this.#makeWay(group, count);
