@@ -6,24 +6,31 @@ import { test } from 'node:test';
 import { guardedTest, ROOT_TOKEN, tokenOf } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/output.js';
 import { buildFaults } from '../support/process-cluster.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const PATIENT = { ERAFT_TIMEOUT_MS: '30000' };
 
 test('nothing runs: start it, or correct the endpoints', async () => {
   const { code, stderr } = await eraft(['get', '--timeout', '200', '--endpoints', '127.0.0.1:1', 'a']);
   assert.equal(code, 1);
-  assert.match(stderr, /^eraft: no replica was reached.*\n {2}do: .*eraft serve.*--endpoints.*\n {2}code: ERAFT_UNAV/);
+  assertMentions(stderr, 'ERAFT_UNAVAILABLE', 'eraft serve', '--endpoints');
 });
 
 guardedTest('a scan or watch beyond the rights of its user: choose fewer keys', async ({ store, address }) => {
   const env = { ...PATIENT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: await tokenOf(store, 'app', { read: ['a/'] }) };
   const said = async (line: string): Promise<string> => (await eraft(line.split(' '), { env })).stderr;
   for (const command of ['scan', 'watch']) {
-    assert.match(await said(command), /may not read all keys\n.*--prefix.*eraft user whoami.*ERAFT_FORBIDDEN/s);
-    assert.match(await said(`${command} --prefix a`), /may not read all keys of this range\n/);
+    const stderr = await said(command);
+    assertMentions(stderr, 'ERAFT_FORBIDDEN', '--prefix', 'eraft user whoami');
+    assertGolden('forbidden: all keys', stderr);
+    assertGolden('forbidden: a prefix', await said(`${command} --prefix a`));
   }
-  assert.match(await said('watch b'), /app may not read the key "b"/);
+  const oneKey = await said('watch b');
+  assertMentions(oneKey, 'ERAFT_FORBIDDEN', 'app', '"b"');
+  assertGolden('forbidden: one key', oneKey);
   assert.equal(await said('scan --prefix a/'), '');
 });
 
@@ -36,8 +43,8 @@ guardedTest('a restore onto a full disk: make room, and restore again', ({ addre
     const restore = () => eraft(['restore', file, '--data-dir', join(folder, 'new')], { env });
     writeFileSync(`${faults}.full`, '');
     const { stderr } = await restore();
-    assert.match(stderr, /^eraft: cannot restore into .*new\n {2}why: .*the disk is full/);
-    assert.match(stderr, /run eraft restore again\n.*the folder may hold an unfinished restore\n$/);
+    assertMentions(stderr, join(folder, 'new'), 'eraft restore');
+    assertGolden('restore onto a full disk', stderr.replace(/IO error: .*/, '<RocksDB error>'));
     rmSync(`${faults}.full`);
     assert.equal((await restore()).code, 0);
   }),

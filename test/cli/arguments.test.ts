@@ -5,7 +5,10 @@ import { separateData } from '../../ts/cli/arguments.js';
 import { UsageError } from '../../ts/cli/exit.js';
 import { PROCESS_IO } from '../../ts/cli/io.js';
 import { buildProgram } from '../../ts/cli/program.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/output.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const program = buildProgram(PROCESS_IO, () => undefined);
 
 function separated(...argv: string[]): string {
@@ -39,8 +42,12 @@ test('options stand before the key or behind the value', () => {
   assert.equal(separated('get', 'a', '--jsn'), 'get --jsn -- a'); // refused by commander, with the nearest
   assert.throws(
     () => separated('cas', 'a', '--if-absent', 'v'),
-    (error: UsageError) =>
-      error instanceof UsageError && error.why.startsWith('"--if-absent" is in the place of the value'),
+    (error) => {
+      assert.ok(error instanceof UsageError);
+      assertMentions(error.why, '--if-absent');
+      assertGolden('an option in the place of the value', error.why);
+      return true;
+    },
   );
 });
 

@@ -20,8 +20,11 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client/client.js';
 import { Store } from '../../ts/embed/store.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, maskNumbers } from '../support/output.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
 const file = join(folder, 'backup.snap');
 let cluster: ProcessCluster;
@@ -58,17 +61,18 @@ async function inspected(path: string): Promise<Record<string, unknown>> {
 test('backup: everything that was acknowledged, in a file that says so', async () => {
   const ran = await eraft(['backup', file, ...endpoints()]);
   assert.equal(ran.code, EXIT.ok, ran.stderr);
-  assert.match(ran.stdout, new RegExp(`revision ${revision}, 501 keys, \\d+ bytes; verified`));
+  assertMentions(ran.stdout, revision, 501);
+  assertGolden('backup', maskNumbers(ran.stdout));
   const again = await eraft(['backup', file, ...endpoints()]);
   assert.equal(again.code, EXIT.usage);
-  assert.match(again.stderr, /exists/);
+  assertGolden('backup to a file that exists', again.stderr);
   assert.equal((await eraft(['backup', file, '--force', ...endpoints()])).code, EXIT.ok);
   assert.deepEqual(readdirSync(folder), ['backup.snap']);
 });
 
 test('inspect: what is in it, for people and for programs', async () => {
   const people = await eraft(['inspect', file]);
-  assert.match(people.stdout, /keys, sessions +501, /);
+  assertMentions(people.stdout, 501, revision);
   const json = JSON.parse((await eraft(['inspect', '--json', file])).stdout) as Record<string, unknown>;
   assert.deepEqual([json.kind, json.keys, json.revision], ['snapshot', 501, revision]);
   const data = await eraft(['inspect', '--json', cluster.dataDir(1)]);
@@ -86,7 +90,10 @@ test('a damaged backup is refused, and leaves the folder untouched', async () =>
     const target = join(folder, 'never');
     const ran = await eraft(['restore', damaged, '--dir', target]);
     assert.equal(ran.code, EXIT.environment, `${place}: ${ran.stdout}${ran.stderr}`);
-    assert.match(ran.stderr, /use another backup|ERAFT_DATA_VERSION/);
+    assert.match(ran.stderr, /ERAFT_DATA_(DAMAGED|VERSION)/);
+    // The first line says where the damage is. The advice follows it.
+    if (ran.stderr.includes('ERAFT_DATA_DAMAGED'))
+      assertGolden('restore of a damaged backup', ran.stderr.trimEnd().split('\n').slice(-2).join('\n'));
     assert.ok(!existsSync(target));
     assert.equal((await eraft(['inspect', damaged])).code, EXIT.environment);
     rmSync(damaged);
@@ -99,17 +106,25 @@ test('a damaged backup is refused, and leaves the folder untouched', async () =>
 
 test('restore takes the variables that serve takes, and no pipe', async () => {
   const env = { ERAFT_DATA_DIR: join(folder, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
-  assert.match((await eraft(['restore', '-'], { env })).stderr, /cannot restore from a pipe/);
-  assert.match((await eraft(['restore', file], { env })).stdout, /by-variables for replica 2 .* the other replicas/);
+  const piped = await eraft(['restore', '-'], { env });
+  assert.equal(piped.code, EXIT.usage);
+  assertGolden('restore from a pipe', piped.stderr);
+  const { stdout } = await eraft(['restore', file], { env });
+  assertMentions(stdout, env.ERAFT_DATA_DIR, 2);
+  assertGolden('restore of one replica of several', maskNumbers(stdout));
+  assert.equal((await inspected(env.ERAFT_DATA_DIR)).replica, 2);
 });
 
 test('restore takes the configuration file of serve, and makes no folder that nobody has named', async () => {
   const config = join(folder, 'eraft.json');
   writeFileSync(config, JSON.stringify({ dataDir: join(folder, 'by-file'), id: 3, peers: '1=a:1,2=b:1,3=c:1' }));
-  assert.match((await eraft(['restore', file, '--config', config])).stdout, /by-file for replica 3 /);
-  assert.match((await eraft(['restore', file])).stderr, /no data folder is named/);
+  assertMentions((await eraft(['restore', file, '--config', config])).stdout, join(folder, 'by-file'), 3);
+  const unnamed = await eraft(['restore', file]);
+  assert.equal(unnamed.code, EXIT.usage);
+  assertGolden('restore without a data directory', unnamed.stderr);
   const joiner = await eraft(['restore', file, '--config', config], { env: { ERAFT_JOIN: 'a:1' } });
-  assert.match(joiner.stderr, /a node that joins/);
+  assert.equal(joiner.code, EXIT.usage);
+  assertGolden('restore of a node that joins', joiner.stderr);
 });
 
 test('restored as a store alone: everything is there, and revisions go on', async () => {
@@ -203,7 +218,7 @@ test('through one follower, as by a tunnel, and with one replica away', async ()
     const path = join(folder, 'away.snap');
     const ran = await eraft(['backup', path, ...one]);
     assert.equal(ran.code, EXIT.ok, ran.stderr);
-    assert.match(ran.stdout, /501 keys/);
+    assertMentions(ran.stdout, 501);
     const overHttp = await fetch(`http://${one[1]}/v1/snapshot`);
     assert.deepEqual([overHttp.status, (await overHttp.arrayBuffer()).byteLength], [200, statSync(path).size]);
     rmSync(path);

@@ -138,7 +138,7 @@ test('errors are counted by code and are not latencies', () => {
   assert.deepEqual([result.operations, result.perSecond, result.errors], [2, 1, { ERAFT_OVERLOADED: 2 }]);
   assert.equal(result.kinds.put?.operations, 1);
   const text = renderResult(result);
-  assert.match(text, /errors: ERAFT_OVERLOADED 2/);
+  assert.match(text, /ERAFT_OVERLOADED 2/);
   assert.match(text, /p99\.9 2\.00 ms/);
 });
 

@@ -8,8 +8,11 @@ import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
 import { cleanEnvironment, eraft, MAIN, type Ran } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, firstLine, lastLine, maskNumbers } from '../support/output.js';
 import { Supervisor } from './supervisor.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-cli-'));
 const dataDir = join(folder, 'data');
 
@@ -33,7 +36,7 @@ describe('a local cluster', () => {
 
   before(async () => {
     supervisor = new Supervisor(dataDir);
-    await supervisor.said(/Ctrl-C stops all of them/);
+    await supervisor.ready();
   });
   after(async () => {
     supervisor.child.kill('SIGTERM');
@@ -41,7 +44,8 @@ describe('a local cluster', () => {
   });
 
   test('prints addresses and three commands to try', () => {
-    assert.match(supervisor.output, /3 nodes are running, node [123] is the leader/);
+    assertMentions(firstLine(supervisor.stdout), 3);
+    assertGolden('cluster is running', maskNumbers(firstLine(supervisor.stdout)));
     for (const command of ['put greeting hello', 'get greeting', 'status']) {
       assert.match(supervisor.output, new RegExp(`npx eraft ${command} --endpoints ${supervisor.endpoints}`));
     }
@@ -50,7 +54,7 @@ describe('a local cluster', () => {
   test('put and get: the raw value, nothing else', async () => {
     const put = await run('put', 'greeting', 'hello');
     assert.equal(put.code, 0, put.stderr);
-    assert.match(put.stdout, /^revision \d+\n$/);
+    assertGolden('put', maskNumbers(put.stdout));
     const got = await run('get', 'greeting');
     assert.deepEqual([got.code, got.stdout], [0, 'hello']);
     assert.equal((await run('get', 'greeting', '--hex')).stdout, '68656c6c6f\n');
@@ -63,7 +67,8 @@ describe('a local cluster', () => {
   test('get of a key that is not there: exit 4, nothing on standard output', async () => {
     const got = await run('get', 'nothing');
     assert.deepEqual([got.code, got.stdout], [4, '']);
-    assert.match(got.stderr, /the key "nothing" does not exist/);
+    assertMentions(got.stderr, 'nothing');
+    assertGolden('get of a missing key', got.stderr);
   });
 
   test('values come from standard input and from files, byte for byte', async () => {
@@ -81,14 +86,15 @@ describe('a local cluster', () => {
   });
 
   test('append, increment, delete', async () => {
-    assert.match((await run('append', 'list', 'ab')).stdout, /, 2 bytes/);
-    assert.match((await run('append', 'list', 'cd')).stdout, /, 4 bytes/);
+    assertMentions((await run('append', 'list', 'ab')).stdout, 2);
+    assert.equal(JSON.parse((await run('append', 'list', 'cd', '--json')).stdout).length, 4);
     assert.equal((await run('increment', 'count')).stdout, '1\n');
     assert.equal((await run('increment', 'count', '41')).stdout, '42\n');
     assert.equal((await run('increment', 'count', '--', '-2')).stdout, '40\n');
     const wrong = await run('increment', 'list');
     assert.equal(wrong.code, 1);
-    assert.match(wrong.stderr, /ERAFT_NOT_A_NUMBER \(exit 1\); nothing was changed/);
+    assertMentions(wrong.stderr, 'ERAFT_NOT_A_NUMBER');
+    assertGolden('outcome of a refused increment', lastLine(wrong.stderr));
     assert.equal((await run('delete', 'list')).code, 0);
     assert.equal((await run('get', 'list')).code, 4);
   });
@@ -97,10 +103,11 @@ describe('a local cluster', () => {
     assert.equal((await run('cas', 'lock', 'me', '--if-absent')).code, 0);
     const refused = await run('cas', 'lock', 'you', '--if-absent');
     assert.equal(refused.code, 4);
-    assert.match(refused.stdout, /not changed: the key is at revision \d+/);
+    assertGolden('cas with a false condition', maskNumbers(refused.stdout));
     const { current } = JSON.parse((await run('cas', 'lock', 'you', '--if-absent', '--json')).stdout) as {
       current: { revision: number };
     };
+    assertMentions(refused.stdout, current.revision);
     assert.equal((await run('cas', 'lock', 'you', '--if-revision', String(current.revision))).code, 0);
     assert.equal((await run('cas', 'lock', 'we', '--if-value', 'you')).code, 0);
     assert.equal((await run('get', 'lock')).stdout, 'we');
@@ -145,7 +152,7 @@ describe('a local cluster', () => {
         assert.equal(typeof value, 'number');
     }
     const table = (await run('status')).stdout;
-    assert.match(table, new RegExp(`^cluster ${status.clusterId}, leader \\d`));
+    assertGolden('status heading', maskNumbers(firstLine(table).replace(status.clusterId, '<cluster>')));
     assert.match(table, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
   });
 
@@ -181,7 +188,10 @@ describe('a local cluster', () => {
     const victim = supervisor.pid(2);
     const from = supervisor.output.length;
     process.kill(victim, 'SIGKILL');
-    await supervisor.said(/node 2 has ended \(SIGKILL\); restarting it in \d+ ms[\s\S]*node 2 \| .*serving/, from);
+    await supervisor.said(/SIGKILL[\s\S]*node 2 \| .*event=serving.* pid=\d+\n/, from);
+    const notice = /^.*SIGKILL.*$/m.exec(supervisor.output.slice(from))?.[0] ?? '';
+    assertMentions(notice, 2);
+    assertGolden('restart of a killed node', maskNumbers(notice));
     assert.notEqual(supervisor.pid(2), victim);
     assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
   });
@@ -189,7 +199,7 @@ describe('a local cluster', () => {
   test('the folder in use: exit 3, the running cluster is not disturbed', async () => {
     const second = new Supervisor(dataDir);
     assert.equal(await second.end(), 3, second.output);
-    assert.match(second.output, /code: ERAFT_(PORT_IN_USE|DATA_LOCKED) \(exit 3\)/);
+    assert.match(second.output, /ERAFT_(PORT_IN_USE|DATA_LOCKED)/);
     assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
   });
 
@@ -199,7 +209,7 @@ describe('a local cluster', () => {
     assert.equal(await supervisor.end('SIGINT', 'SIGINT'), 0, supervisor.output);
     await Promise.all(pids.map(gone));
     supervisor = new Supervisor(dataDir);
-    await supervisor.said(/Ctrl-C stops all of them/);
+    await supervisor.ready();
     assert.equal(supervisor.endpoints, endpoints);
     assert.equal((await run('get', 'greeting')).stdout, 'hello');
   });
@@ -221,15 +231,15 @@ test('serve alone: a store without peers, stopped by SIGTERM', async () => {
   await new Promise<void>((resolve, reject) => {
     child.stderr.on('data', (chunk: Buffer) => {
       log += chunk.toString();
-      if (/serving clients on/.test(log)) resolve();
+      if (/"event":"serving".*\n/.test(log)) resolve();
     });
     child.once('exit', () => reject(new Error(log)));
   });
   const lines = log
     .trim()
     .split('\n')
-    .map((line) => JSON.parse(line) as { msg: string; replica: number });
-  const address = /127\.0\.0\.1:\d+/.exec(lines.find(({ msg }) => /serving clients/.test(msg))?.msg ?? '')?.[0] ?? '';
+    .map((line) => JSON.parse(line) as { event?: string; address?: string });
+  const address = lines.find(({ event }) => event === 'serving')?.address ?? '';
   const put = await eraft(['put', 'a', 'b', '--endpoints', address]);
   assert.equal(put.code, 0, put.stderr);
   child.kill('SIGTERM');

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
+import { EraftError } from '../../ts/base/errors.js';
 import { nearest } from '../../ts/base/nearest.js';
 import { loadSettings, printSettings, settingsAsJson, suspiciousVariables } from '../../ts/cli/config/load.js';
 import { flagOf, OPTIONS, variableOf } from '../../ts/cli/config/options.js';
@@ -11,7 +12,10 @@ import { EXIT, exitCodeOf, UsageError } from '../../ts/cli/exit.js';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
 import { STORAGE_DEFAULTS } from '../../ts/storage/options.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/output.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-config-'));
 after(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -34,6 +38,16 @@ function refused(work: () => unknown): UsageError {
   assert.ok(found instanceof UsageError, String(found));
   assert.equal(exitCodeOf(found), EXIT.usage);
   return found;
+}
+
+/** For `assert.throws`: expects ERAFT_CONFIG with a message that mentions `values`. */
+function misconfigured(...values: (string | number)[]): (error: unknown) => true {
+  return (error) => {
+    assert.ok(EraftError.is(error), String(error));
+    assert.equal(error.code, 'ERAFT_CONFIG');
+    assertMentions(error.message, ...values);
+    return true;
+  };
 }
 
 test('flags go before the environment, the environment before the file, the file before the default', () => {
@@ -62,17 +76,18 @@ test('a JSON file and a TOML file say the same', () => {
 
 test('an unknown key of the file is refused with the nearest one', () => {
   const error = refused(() => load({}, {}, file('b.toml', 'dataDri = "x"\n')));
-  assert.match(error.message, /unknown option "dataDri"/);
-  assert.match(error.advice, /did you mean dataDir\?/);
+  assertMentions(error.message, 'dataDri');
+  assertMentions(error.advice, 'dataDir');
 });
 
 test('a file that is missing or malformed is refused', () => {
-  assert.match(refused(() => load({}, {}, join(folder, 'none.toml'))).message, /cannot read/);
-  assert.match(refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message, /not valid TOML in line 2/);
+  assertGolden('missing file', refused(() => load({}, {}, join(folder, 'none.toml'))).message);
+  const toml = refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
+  assertMentions(toml, 'TOML', 2);
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
-  assert.throws(() => serveConfig(load({ cacheBytes: '1000000GiB' })), /cacheBytes .* this machine's memory/);
-  assert.match(refused(() => load({}, {}, file('c.json', '{'))).message, /not valid JSON/);
-  assert.match(refused(() => load({}, {}, file('d.json', '[1]'))).message, /holds no options/);
+  assert.throws(() => serveConfig(load({ cacheBytes: '1000000GiB' })), misconfigured('cacheBytes', totalmem()));
+  assertGolden('malformed JSON', refused(() => load({}, {}, file('c.json', '{'))).message);
+  assertGolden('JSON that is not an object', refused(() => load({}, {}, file('d.json', '[1]'))).message);
 });
 
 test('every bad value is refused, with the place where it stands', () => {
@@ -92,25 +107,28 @@ test('every bad value is refused, with the place where it stands', () => {
     ['dataDir', ''],
   ];
   for (const [name, value] of bad) {
-    assert.match(refused(() => load({ [name]: value })).message, new RegExp(`for ${name} \\(flag ${flagOf(name)}\\)`));
+    assertMentions(refused(() => load({ [name]: value })).message, name, flagOf(name));
     assert.match(refused(() => load({}, { [variableOf(name)]: value })).message, new RegExp(variableOf(name)));
   }
 });
 
 test('values that contradict each other are refused', () => {
   const peers = '1=127.0.0.1:1,2=127.0.0.1:2';
-  assert.match(refused(() => serveConfig(load({ id: '3', peers }))).message, /not among the peers/);
-  assert.match(refused(() => serveConfig(load({ join: '127.0.0.1:1' }))).message, /without peerListen/);
+  assertGolden('id missing from peers', refused(() => serveConfig(load({ id: '3', peers }))).message);
+  assertGolden('join without peerListen', refused(() => serveConfig(load({ join: '127.0.0.1:1' }))).message);
   const joining = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
-  assert.match(refused(() => serveConfig(load({ ...joining, peers }))).message, /join and peers together/);
+  assertGolden('join with peers', refused(() => serveConfig(load({ ...joining, peers }))).message);
   assert.throws(() => serveConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
   assert.throws(() => serveConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });
 
 test('listening beyond this machine needs to be said', () => {
-  assert.throws(() => serveConfig(load({ listen: '10.0.0.1:2460' })), /reachable from other machines/);
+  assert.throws(
+    () => serveConfig(load({ listen: '10.0.0.1:2460' })),
+    misconfigured('10.0.0.1:2460', '--auth', '--insecure'),
+  );
   const peers = '1=10.0.0.1:2470,2=10.0.0.2:2470';
-  assert.throws(() => serveConfig(load({ peers })), /for nodes, 10\.0\.0\.1:2470, is reachable/);
+  assert.throws(() => serveConfig(load({ peers })), misconfigured('10.0.0.1:2470', '--tls-cert', '--insecure'));
   assert.equal(serveConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
   assert.match(refused(() => serveConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
   for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) serveConfig(load({ listen: `${host}:1` }));
@@ -124,7 +142,7 @@ test('a variable that looks misspelt is told, one of others is not', () => {
     HOME: '/',
   });
   assert.equal(warnings.length, 1);
-  assert.match(warnings[0] ?? '', /ERAFT_DATA_DRI .* Did you mean ERAFT_DATA_DIR\?/);
+  assertMentions(warnings[0] ?? '', 'ERAFT_DATA_DRI', 'ERAFT_DATA_DIR');
 });
 
 test('every tuning value of storage, replica and server is an option, with their defaults', () => {

@@ -6,7 +6,10 @@ import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, firstLine, lastLine } from '../support/output.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
 after(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -18,9 +21,10 @@ for (const [what, path] of [
     if (path.startsWith(folder)) writeFileSync(path, '');
     const ran = await eraft(['serve', '--data-dir', path, '--listen', '127.0.0.1:0', '--log-level', 'silent']);
     assert.equal(ran.code, EXIT.environment);
-    assert.match(
-      ran.stderr,
-      /^eraft: cannot use .+\n {2}why: {2}.+\n {2}do: {3}.+\n {2}code: ERAFT_IO \(exit 3\); .+\n$/,
-    );
+    assertMentions(firstLine(ran.stderr), path);
+    assertMentions(lastLine(ran.stderr), 'ERAFT_IO', EXIT.environment);
+    // The cause quotes the operating system, so only the layout is checked: what failed, cause, advice, code and outcome.
+    assert.match(ran.stderr, /^eraft: .+\n( {2}\w+: +.+\n){3}$/);
+    assertGolden('outcome', lastLine(ran.stderr));
   });
 }

@@ -32,7 +32,7 @@ test('a server alone grows to three under writes, and a lost machine is replaced
 
     const two = await start(1);
     const three = await start(2);
-    await one.says(/members of the cluster: voters 1, 2, 3/);
+    await one.says(/"voters":\[1,2,3\]/);
 
     await three.stop('SIGKILL');
     rmSync(join(folder, '2'), { recursive: true });

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
 import { waitForName } from '../../ts/cli/serve/own-name.js';
+import { assertMentions } from '../support/output.js';
 
 test('a host name that is not known yet is waited for, until the replica is to stop', async () => {
   const never = new Promise(() => undefined);
@@ -20,5 +21,6 @@ test('a host name that is not known yet is waited for, until the replica is to s
     },
   };
   assert.equal(await waitForName('no-such-host.invalid', logger, stopped), false);
-  assert.match(warnings.join(), /^cannot listen on no-such-host.invalid yet: the host name/);
+  assertMentions(warnings.join(), 'no-such-host.invalid');
+  assert.match(warnings.join(), /ENOTFOUND|EAI_AGAIN/);
 });

@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { loadScheduler } from '../../ts/storage/index.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { assertMentions } from '../support/output.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 
@@ -30,5 +31,5 @@ test('serve polls where processors are to spare, unless it is told otherwise', (
 test('--print-config refuses a time that serve would refuse', async () => {
   const { code, stderr } = await eraft(['serve', '--poll-micros', '10001', '--print-config']);
   assert.equal(code, 2);
-  assert.match(stderr, /pollMicros is 10001: it must be a whole number from 0 to 10000/);
+  assertMentions(stderr, 'pollMicros', 10_001, 0, 10_000);
 });

@@ -10,8 +10,12 @@ import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 import { cleanEnvironment, eraft, MAIN } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, lastLine, maskNumbers, rejectionMessage } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 interface Found {
   readonly id: number;
@@ -20,6 +24,7 @@ interface Found {
   readonly lastIndex: number;
   readonly lastWritten: string;
   readonly others: readonly { readonly id: number }[];
+  readonly problems: readonly string[];
   readonly kept: string | null;
 }
 
@@ -70,7 +75,7 @@ test('two of three are lost under writes: the third one begins anew, and others 
     assert.deepEqual([before.id, before.others.map(({ id }) => id)], [1, [2, 3]]);
     const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
     assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
-    assert.match(unconfirmed.stdout, /Writes that this replica had not received are lost/);
+    assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
     assert.match(unconfirmed.stderr, /--yes/);
     assert.deepEqual(await surveyed(dir(1)), before, 'nothing has changed');
     const recovered = await eraft(['recover', '--data-dir', dir(1), '--yes']);
@@ -104,15 +109,17 @@ test('two of three are lost under writes: the third one begins anew, and others 
 
     // Nor is it used where it would do harm.
     await another.cluster.remove(5);
-    await last.says(/ERAFT_REPLICA_UNKNOWN|was removed/);
+    await last.says(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
     await Promise.all([last.stop(), first.stop()]);
-    for (const [id, why] of [
-      [3, /the cluster has removed this replica/],
-      [1, /the majority does not seem to be lost/],
+    for (const [id, label] of [
+      [3, 'removed replica'],
+      [1, 'majority is alive'],
     ] as const) {
       const refused = await eraft(['recover', '--data-dir', dir(id), '--yes']);
       assert.equal(refused.code, EXIT.usage);
-      assert.match(refused.stderr, why);
+      const [problem = ''] = (await surveyed(dir(id))).problems;
+      assertGolden(label, maskNumbers(problem));
+      assertMentions(refused.stderr, problem);
     }
     await client.close();
     await later.close();
@@ -172,7 +179,8 @@ test('what holds nothing is refused, and so is a second recovery over the old da
     for (const dir of [empty, join(folder, 'absent')]) {
       const ran = await eraft(['recover', '--data-dir', dir, '--yes']);
       assert.equal(ran.code, EXIT.environment);
-      assert.match(ran.stderr, /nothing to recover/);
+      assertMentions(ran.stderr, 'ERAFT_DATA_MISSING', dir);
+      assertGolden('no data', ran.stderr.replaceAll(dir, '<dir>'));
     }
     assert.deepEqual([readdirSync(empty), readdirSync(folder)], [[], ['empty']]);
     const dir = join(folder, 'data');
@@ -180,7 +188,9 @@ test('what holds nothing is refused, and so is a second recovery over the old da
     const recovered = await Store.recover({ dir, confirm: ({ others }) => others.length === 0 });
     assert.equal(recovered, join(dir, 'before-recovery'));
     assert.equal(await keysIn(dir), 100);
-    await assert.rejects(Store.recover({ dir, confirm: () => true }), /delete .*before-recovery/);
+    const again = await rejectionMessage(Store.recover({ dir, confirm: () => true }), 'ERAFT_CONFIG');
+    assertMentions(again, 'before-recovery');
+    assertGolden('second recovery', again);
     rmSync(join(dir, 'before-recovery'), { recursive: true });
     assert.equal(await Store.recover({ dir, confirm: () => false }), null);
     assert.ok(await Store.recover({ dir, confirm: () => true }));
@@ -195,9 +205,11 @@ test('a damaged log is used only by force', () =>
     closeSync(file);
     const refused = await eraft(['recover', '--data-dir', dir, '--yes']);
     assert.equal(refused.code, EXIT.environment);
-    assert.match(refused.stderr, /it is damaged/);
+    assertMentions(refused.stderr, 'ERAFT_DATA_DAMAGED', '--force');
     const forced = await eraft(['recover', '--data-dir', dir, '--yes', '--force']);
     assert.equal(forced.code, EXIT.ok, forced.stderr);
-    assert.match(forced.stdout, /PROBLEM +its log may lack confirmed writes/);
+    // The problem is the last row of the summary. After its colon comes the storage engine's account of the damage.
+    const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
+    assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
     assert.equal(await keysIn(dir), 100, 'the store holds them');
   }));

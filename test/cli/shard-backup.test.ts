@@ -5,13 +5,17 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
+import type { Survivor } from '../../ts/embed/survivor.js';
 import { Store } from '../../ts/index.js';
 import type { InspectedBackup } from '../../ts/storage/files.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, cellsOf, maskNumbers } from '../support/output.js';
 import { Server } from '../support/server-process.js';
 import { Supervisor } from './supervisor.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const KEYS = [...'0123456789abcdefghijklmnopqrstuvwxyz'];
 
 async function keysOf(store: Pick<Store, 'scan'>): Promise<string> {
@@ -24,7 +28,7 @@ async function keysOf(store: Pick<Store, 'scan'>): Promise<string> {
 async function withShards(dir: string, nodes: number, body: (endpoints: string) => Promise<void>): Promise<void> {
   const supervisor = new Supervisor(dir, '--nodes', String(nodes), '--shards', '4');
   try {
-    await supervisor.said(new RegExp(`${nodes} nodes are running with 4 shards`));
+    await supervisor.ready();
     const client = await Client.connect(supervisor.endpoints.split(','));
     for (const key of KEYS) await client.put(key, `of ${key}`);
     await client.close();
@@ -54,7 +58,8 @@ test('three nodes with four shards: backed up, restored, and recovered from one'
     await withShards(dir, 3, async (endpoints) => {
       const ran = await eraft(['backup', file, '--endpoints', endpoints]);
       assert.equal(ran.code, EXIT.ok, ran.stderr);
-      assert.match(ran.stdout, /: 4 shards, revision \d+, 36 keys, \d+ bytes; verified/);
+      assertMentions(ran.stdout, 4, KEYS.length);
+      assertGolden('backup', maskNumbers(ran.stdout));
     });
     const { snapshots } = JSON.parse((await eraft(['inspect', file, '--json'])).stdout) as InspectedBackup;
     assert.deepEqual(
@@ -66,8 +71,9 @@ test('three nodes with four shards: backed up, restored, and recovered from one'
     writeFileSync(cut, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
     const refused = await eraft(['restore', cut, '--data-dir', join(folder, 'never')]);
     assert.equal(refused.code, EXIT.environment, refused.stdout);
-    assert.match(refused.stderr, /incomplete: the keys from "i" on are not in it/);
-    assert.match((await eraft(['inspect', cut])).stdout, /INCOMPLETE .*the keys from "i" on/);
+    assertMentions(refused.stderr, '"i"');
+    assertGolden('restore of an incomplete backup', refused.stderr);
+    assertGolden('inspect of an incomplete backup', cellsOf((await eraft(['inspect', cut])).stdout, /"i"/).join(' | '));
 
     const restored = await eraft(['restore', file, '--data-dir', join(folder, 'restored')]);
     assert.equal(restored.code, EXIT.ok, restored.stderr);
@@ -78,7 +84,7 @@ test('three nodes with four shards: backed up, restored, and recovered from one'
 
     const recovered = await eraft(['recover', '--data-dir', join(dir, 'replica-1'), '--yes']);
     assert.equal(recovered.code, EXIT.ok, recovered.stderr);
-    assert.match(recovered.stdout, /^shard \d+ +from i, last term \d+, last index \d+$/m);
+    assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
     const [server, client] = await alone(dir);
     assert.equal(await keysOf(client), KEYS.join(''));
     const { shards } = await client.cluster.split('k'); // the new store can be split in its turn
@@ -110,7 +116,12 @@ test('shards of which a folder has no replica are named, and lost only by force'
     const folder = join(dir, 'replica-1');
     const refused = await eraft(['recover', '--data-dir', folder, '--yes']);
     assert.equal(refused.code, EXIT.usage, refused.stdout);
-    assert.match(refused.stderr, /it has no replica of the shards with the keys from .*--force/s);
+    assertMentions(refused.stderr, '--force', ...(lacks === '' ? [] : [lacks]));
+    // The missing shard differs between runs, and the first and the last one are described differently.
+    const survey = await eraft(['recover', '--data-dir', folder, '--dry-run', '--json']);
+    const { problems, shards } = JSON.parse(survey.stdout) as Survivor;
+    assert.deepEqual([problems.length, shards.length], [1, 3], survey.stdout);
+    assertMentions(refused.stderr, ...problems);
     const forced = await eraft(['recover', '--data-dir', folder, '--yes', '--force']);
     assert.equal(forced.code, EXIT.ok, forced.stderr);
     const [server, client] = await alone(dir);

@@ -9,7 +9,11 @@ import { readableKey } from '../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { eraft, type Ran } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers } from '../support/output.js';
 import { Supervisor } from './supervisor.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 interface Told {
   readonly number: number;
@@ -25,9 +29,10 @@ test('keys are split evenly for digits and small letters', () => {
 });
 
 test('keys are shown as people can read them', () => {
-  const shown = ['', 'user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(readableKey);
+  assertGolden('start of the first shard', readableKey(''));
+  const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(readableKey);
   const long = `${'k'.repeat(31)}…`;
-  assert.deepEqual(shown, ['(first)', 'user:1', 'ключ', '" a"', '"a\\n"', '"say \\"hi\\""', '0xff00', long]);
+  assert.deepEqual(shown, ['user:1', 'ключ', '" a"', '"a\\n"', '"say \\"hi\\""', '0xff00', long]);
 });
 
 describe('five nodes with four shards', { timeout: 180_000 }, () => {
@@ -42,7 +47,8 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
 
   before(async () => {
     supervisor = new Supervisor(folder, '--nodes', '5', '--shards', '4');
-    await supervisor.said(/5 nodes are running with 4 shards/);
+    await supervisor.ready();
+    assertMentions(firstLine(supervisor.stdout), 5, 4);
   });
   after(async () => {
     assert.equal(await supervisor.end('SIGTERM'), 0, supervisor.output);
@@ -57,9 +63,12 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     );
     assert.deepEqual([replicas.length, shardCount], [5, 4]);
     const { stdout } = await run('status');
-    assert.match(stdout, /^id +address .* shards +leads +behind$/m);
-    assert.match(stdout, /^4 shards/m);
-    assert.match(stdout, /^\d+ +\(first\) +\d, \d, \d/m);
+    const [nodeTable = '', shardTable = ''] = stdout.split('\n\n');
+    assertGolden('columns of the node table', cellsOf(nodeTable, / {2}/).join(' | '));
+    assertMentions(firstLine(shardTable), 4);
+    const [, start, nodes = ''] = cellsOf(shardTable, /^\d+ {2}/);
+    assert.equal(start, readableKey(''));
+    assert.match(nodes, /^\d, \d, \d/);
   });
 
   test('a shard is split, moved and released', async () => {
@@ -69,9 +78,11 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const id = String(shard.id);
     const moved = await run('shard', 'move', id, '5', '1', '4');
     assert.equal(moved.code, 0, moved.stderr);
-    assert.match(moved.stdout, new RegExp(`^${id} +m +1, 4, 5 .*stays there$`, 'm'));
+    assertGolden('pinned shard', cellsOf(moved.stdout, new RegExp(`^${id} +m +1, 4, 5 `)).at(-1) ?? '');
     const slip = await run('shard', 'move', id, '4', '4');
-    assert.match(slip.stderr, /would have one copy instead of 3/);
+    assert.equal(slip.code, 2);
+    assertMentions(firstLine(slip.stderr), 3);
+    assertGolden('move to one node', maskNumbers(slip.stderr));
     const [endpoint = ''] = supervisor.endpoints.split(',');
     const overHttp = async (query: string) => {
       const url = `http://${endpoint}/v1/cluster/shards?op=move&id=${id}&${query}`;
@@ -80,11 +91,14 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     };
     const [status, why] = await overHttp('nodes=4,4');
     assert.equal(status, 400, why);
-    assert.match(why, /would have one copy instead of 3, .* force=true/);
+    assertMentions(why, 3, 'force=true');
+    assertGolden('move to one node over HTTP', maskNumbers(why));
     assert.equal((await overHttp('nodes=4&force=true&timeout=60000'))[0], 200);
     const alone = await run('shard', 'move', id, '4', '--force');
-    assert.match(alone.stderr, new RegExp(`shard ${id} cannot be used while node 4 is away`));
-    assert.match((await run('shard', 'lead', id, '4')).stdout, /stays there; 4 is to lead/);
+    assertMentions(lastLine(alone.stderr), id, 4);
+    assertGolden('forced move to one node', maskNumbers(lastLine(alone.stderr)));
+    const led = await run('shard', 'lead', id, '4');
+    assertGolden('pinned shard with a chosen leader', cellsOf(led.stdout, new RegExp(`^${id} +m `)).at(-1) ?? '');
     const released = await json<Told>('shard', 'release', id);
     assert.equal(released.shards.find((each) => each.id === shard.id)?.pinned, false);
     const before = await json<Told>('shard', 'list', '--at', String(split.number));
@@ -94,14 +108,16 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   test('what cannot be done is said, and changes nothing', async () => {
     const nowhere = await run('shard', 'move', '2', '9', '--force');
     assert.equal(nowhere.code, 1);
-    assert.match(nowhere.stderr, /there is no node 9[\s\S]*nothing was changed/);
+    assertMentions(nowhere.stderr, 9);
+    assertGolden('move to an unknown node', nowhere.stderr);
     assert.equal((await run('shard', 'release', '99')).code, 1);
   });
 
   test('replicas: each shard goes to more nodes', async () => {
     const set = await run('cluster', 'set', 'replicas', '5');
     assert.equal(set.code, 0, set.stderr);
-    assert.match(set.stdout, /^configuration \d+, 5 shards$/m);
+    assertMentions(firstLine(set.stdout), 5);
+    assertGolden('configuration heading', maskNumbers(firstLine(set.stdout)));
     const back = await run('cluster', 'set', 'replicas', '3');
     assert.equal(back.code, 0, back.stderr);
   });

@@ -6,7 +6,11 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client } from '../../ts/client.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, cellsOf, maskNumbers } from '../support/output.js';
 import { Supervisor } from './supervisor.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 test('a store outgrows its limit under a writer that notices nothing', { timeout: 120_000 }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
@@ -15,7 +19,7 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
     await supervisor.end('SIGTERM');
     rmSync(folder, { recursive: true, force: true });
   });
-  await supervisor.said(/3 nodes are running/);
+  await supervisor.ready();
   const endpoints = supervisor.endpoints.split(',');
   const run = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
   const post = (query: string) =>
@@ -26,11 +30,11 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
   assert.equal((await post('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
   assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
-  assert.equal((await run('cluster', 'set', 'split-size', '1MiB')).stdout, 'shards split when over 1.0 MiB\n');
+  assertMentions((await run('cluster', 'set', 'split-size', '1MiB')).stdout, '1.0 MiB');
 
   const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
   await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));
-  for (let count = 1; !/a split has made a shard.* from=2 +by=size/.test(supervisor.output); count++)
+  for (let count = 1; !/ from=2 +by=size/.test(supervisor.output); count++)
     assert.equal((await client.increment('writes')).value, count);
   for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);
 
@@ -38,6 +42,6 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
   await supervisor.said(/shards\.split.*zürich/);
   await supervisor.said(/shards\.limits.*1048576/);
   const { stdout } = await run('status');
-  assert.match(stdout, /^\d+ +p +1, 2, 3 .* from 2 by size \(over 1.0 MiB\)$/m);
-  assert.match(stdout, /^\d+ +zürich .* by hand$/m);
+  assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');
+  assertGolden('split by hand', maskNumbers(cellsOf(stdout, /^\d+ +zürich /).at(-1) ?? ''));
 });

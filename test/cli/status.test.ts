@@ -9,7 +9,11 @@ import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
 import { Server } from '../../ts/server/server.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, firstLine } from '../support/output.js';
 import { freePort } from '../support/ports.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 function peer(id: number, more: Partial<PeerStatus> = {}): PeerStatus {
   return { id, address: `h${id}:1`, connected: true, uid: '0', ...more };
@@ -39,19 +43,7 @@ test('the table marks the leader and who cannot be reached, and says below what 
       { id: 3, address: '', reachable: false, role: 'unreachable' },
     ],
   };
-  assert.deepEqual(statusTable(status).split('\n'), [
-    'cluster c, leader 1, feature level 1',
-    'id   address  role         version  term  commit  applied  log      store',
-    '1 *  h1:2     leader       1.3.0    7     -       -        3.0 MiB  -',
-    '2    h2:2     unknown      1.2.9    -     -       -        -        -',
-    '3    -        UNREACHABLE  -        -     -       -        -        -',
-    'feature level 2 comes into force when all replicas understand it: replica 2 runs eraft 1.2.9, replica 3 cannot be reached',
-    'replica 2 is getting a snapshot, because the others no longer have the log it needs',
-    'replica 3 is so far behind that it will need a snapshot',
-    'replica 2: its folder was emptied',
-    'replica 2: the disk is full, so another replica leads if it has room',
-    '',
-  ]);
+  assertGolden('table with remarks', statusTable(status));
 });
 
 test('who still has the data is shown, although most others were emptied', () => {
@@ -76,7 +68,7 @@ test('the status of a cluster that has not formed says whom it waits for', { tim
       server.serve(replica);
       const { code, stdout } = await eraft(['status', '--endpoints', server.address]);
       assert.equal(code, 0);
-      assert.match(stdout, /^a cluster that has not formed yet, no leader\n/);
+      assertGolden('heading of a cluster that has not formed', firstLine(stdout));
       assert.match(stdout, /1 +127\.0\.0\.1:\d+ +blank/);
     } finally {
       await server.close();
@@ -92,7 +84,7 @@ test('a port that accepts connections and closes them is an error like any other
   try {
     const { code, stderr } = await eraft(['status', '--timeout', '1000', '--endpoints', `127.0.0.1:${port}`]);
     assert.equal(code, EXIT.failure);
-    assert.match(stderr, /no replica was reached/);
+    assertMentions(stderr, 'ERAFT_UNAVAILABLE', '--endpoints');
   } finally {
     closing.close();
   }

@@ -8,7 +8,9 @@ import { cleanEnvironment, MAIN } from '../support/cli.js';
 /** A supervisor with its output, told line by line. */
 export class Supervisor {
   readonly child: ChildProcess;
+  /** Standard output and standard error, interleaved. */
   output = '';
+  stdout = '';
   readonly #waiting: { readonly pattern: RegExp; readonly from: number; readonly done: () => void }[] = [];
   readonly #ended: Promise<unknown>;
   readonly #dir: string;
@@ -32,6 +34,9 @@ export class Supervisor {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     this.#ended = once(this.child, 'close');
+    this.child.stdout?.on('data', (chunk: Buffer) => {
+      this.stdout += chunk.toString();
+    });
     for (const stream of [this.child.stdout, this.child.stderr])
       stream?.on('data', (chunk: Buffer) => this.#heard(chunk));
   }
@@ -51,6 +56,11 @@ export class Supervisor {
       assert.fail(`ended without ${pattern}:\n${this.output}`);
   }
 
+  /** Resolves when the cluster has a leader and all its shards: the supervisor then prints commands to try. */
+  ready(): Promise<void> {
+    return this.said(/npx eraft status/);
+  }
+
   get endpoints(): string {
     const ports = JSON.parse(readFileSync(join(this.#dir, 'ports.json'), 'utf8')) as { client: number[] };
     return ports.client.map((port) => `127.0.0.1:${port}`).join(',');
@@ -58,9 +68,7 @@ export class Supervisor {
 
   /** Process ids of the replicas, by id, from their log lines. */
   pid(id: number): number {
-    const found = [...this.output.matchAll(new RegExp(`^node ${id} \\| .*serving clients on.* pid=(\\d+)`, 'gm'))].at(
-      -1,
-    );
+    const found = [...this.output.matchAll(new RegExp(`^node ${id} \\| .*event=serving.* pid=(\\d+)`, 'gm'))].at(-1);
     return Number(found?.[1]);
   }
 

@@ -3,9 +3,13 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
+import { ADVICE } from '../../ts/cli/advice.js';
 import { EXIT, exitCodeOf, renderError } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, lastLine } from '../support/output.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const COMMANDS = [
   'serve',
   'cluster',
@@ -43,45 +47,45 @@ test('--help is everywhere', async () => {
 });
 
 test('wrong usage exits with 2, says why, and touches nothing', async () => {
-  const wrong: [string[], RegExp][] = [
-    [[], /Usage: eraft/],
-    [['gte', 'a'], /unknown command 'gte'[\s\S]*Did you mean get\?/],
-    [['get'], /missing required argument 'key'/],
-    [['get', 'a', 'b'], /too many arguments/],
-    [['get', 'a', '--jsn'], /unknown option '--jsn'[\s\S]*Did you mean --json\?/],
-    [['get', 'a', '--hex', '--json'], /--hex and --json together/],
-    [['get', 'a', '--consistency', 'eventual'], /unknown consistency "eventual"/],
-    [['get', 'a', '--timeout', 'soon'], /bad value "soon" for --timeout/],
-    [['get', 'xyz', '--hex-key'], /not hexadecimal/],
-    [['put', 'a'], /no value/],
-    [['put', 'a', 'b', '--file', 'c'], /a value and --file together/],
-    [['put', 'a', '--file', '/nowhere/at/all'], /cannot read \/nowhere\/at\/all/],
-    [['increment', 'a', '1.5'], /whole number/],
-    [['cas', 'a', 'b'], /no condition/],
-    [['cas', 'a', 'b', '--if-absent', '--if-present'], /2 conditions/],
-    [['scan', '--limit', '0'], /bad value "0" for --limit/],
-    [['bench', 'delete'], /Allowed choices are put, get, mixed/],
-    [['bench', 'put', '--keys', '100000', '--key-size', '3'], /they need 5 each/],
-    [['cluster', '--client-port-base', '70000'], /whole number from 0 to 65526/],
-    [['cluster', '--peer-port-base', '2461'], /overlap/],
-    [['cluster', '--log-level', 'loud'], /must be one of debug/],
-    [['cluster', '--nodes', '0'], /whole number from 1 to 10/],
-    [['cluster', 'set', 'replicas', '4'], /an even number tolerates no more failures/],
-    [['cluster', 'set', 'colour', 'red'], /Allowed choices are replicas/],
-    [['shard', 'move', '3'], /missing required argument 'nodes'/],
-    [['shard', 'move', 'three', '1'], /bad value "three" for <shard>/],
-    [['shard', 'split', 'xyz', '--hex-key'], /not hexadecimal/],
-    [['shard', 'list', '--at', '0'], /bad value "0" for --at/],
-    [['serve', '--config', '/nowhere.toml'], /cannot read the configuration file/],
-    [['serve', '--listen', '0.0.0.0:2460'], /reachable from other machines/],
-    [['status', '--endpoints', ','], /no endpoints/],
-    [['completion', 'tcsh'], /Allowed choices are bash, zsh, fish/],
+  const wrong = [
+    [],
+    ['gte', 'a'],
+    ['get'],
+    ['get', 'a', 'b'],
+    ['get', 'a', '--jsn'],
+    ['get', 'a', '--hex', '--json'],
+    ['get', 'a', '--consistency', 'eventual'],
+    ['get', 'a', '--timeout', 'soon'],
+    ['get', 'xyz', '--hex-key'],
+    ['put', 'a'],
+    ['put', 'a', 'b', '--file', 'c'],
+    ['put', 'a', '--file', '/nowhere/at/all'],
+    ['increment', 'a', '1.5'],
+    ['cas', 'a', 'b'],
+    ['cas', 'a', 'b', '--if-absent', '--if-present'],
+    ['scan', '--limit', '0'],
+    ['bench', 'delete'],
+    ['bench', 'put', '--keys', '100000', '--key-size', '3'],
+    ['cluster', '--client-port-base', '70000'],
+    ['cluster', '--peer-port-base', '2461'],
+    ['cluster', '--log-level', 'loud'],
+    ['cluster', '--nodes', '0'],
+    ['cluster', 'set', 'replicas', '4'],
+    ['cluster', 'set', 'colour', 'red'],
+    ['shard', 'move', '3'],
+    ['shard', 'move', 'three', '1'],
+    ['shard', 'split', 'xyz', '--hex-key'],
+    ['shard', 'list', '--at', '0'],
+    ['serve', '--config', '/nowhere.toml'],
+    ['serve', '--listen', '0.0.0.0:2460'],
+    ['status', '--endpoints', ','],
+    ['completion', 'tcsh'],
   ];
-  const all = await Promise.all(wrong.map(([args]) => eraft(args)));
+  const all = await Promise.all(wrong.map((args) => eraft(args)));
   for (const [i, ran] of all.entries()) {
-    const [args, message] = wrong[i] ?? [[], /./];
-    assert.equal(ran.code, EXIT.usage, `eraft ${args.join(' ')}: ${ran.stderr}`);
-    assert.match(ran.stderr, message);
+    const command = ['eraft', ...(wrong[i] ?? [])].join(' ');
+    assert.equal(ran.code, EXIT.usage, `${command}: ${ran.stderr}`);
+    assertGolden(command, ran.stderr);
     assert.equal(ran.stdout, '');
   }
 });
@@ -90,7 +94,8 @@ test('nobody listening: exit 1, the write did not happen', async () => {
   const ran = await eraft(['put', 'a', 'b', '--endpoints', '127.0.0.1:1', '--timeout', '300']);
   assert.equal(ran.code, EXIT.failure, ran.stderr);
   assert.match(ran.stderr, /^eraft: /);
-  assert.match(ran.stderr, /code: ERAFT_UNAVAILABLE \(exit 1\); nothing was changed/);
+  assertMentions(lastLine(ran.stderr), 'ERAFT_UNAVAILABLE', EXIT.failure);
+  assertGolden('outcome of a write that reached no node', lastLine(ran.stderr));
 });
 
 test('--print-config needs no addon and starts nothing', async () => {
@@ -102,9 +107,13 @@ test('--print-config needs no addon and starts nothing', async () => {
 
 test('every error ends with an exit code, what to do and what was touched', () => {
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
-    const text = renderError(new EraftError(code, 'something happened', { outcome: 'unknown' }));
-    assert.match(text, new RegExp(`^eraft: something happened\n  do:   .+\n  code: ${code} \\(exit [1-5]\\)`), code);
+    const error = new EraftError(code, 'something happened', { outcome: 'unknown' });
+    const [what, advice = '', outcome = ''] = renderError(error).split('\n');
+    assert.equal(what, 'eraft: something happened');
+    assert.ok(ADVICE[code] !== '' && advice.endsWith(ADVICE[code]), code);
+    assertMentions(outcome, code, exitCodeOf(error));
   }
+  assertGolden('unknown outcome', renderError(new EraftError('ERAFT_TIMEOUT', 'something happened')));
   assert.equal(exitCodeOf(new EraftError('ERAFT_TIMEOUT', '')), EXIT.outcomeUnknown);
   assert.equal(exitCodeOf(new EraftError('ERAFT_ABORTED', '', { outcome: 'unknown' })), EXIT.outcomeUnknown);
   assert.equal(exitCodeOf(new EraftError('ERAFT_DATA_LOCKED', '')), EXIT.environment);
