@@ -7,8 +7,12 @@ import { hashOfToken } from '../../ts/proto/users.js';
 import { ROOT_TOKEN } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, cellsOf } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 test(
   'users outlive SIGKILL, a new root token is the way back in, and no token is on the disk',
@@ -41,10 +45,11 @@ test(
         assert.deepEqual([token, ROOT_TOKEN, hashOfToken(token)].map(isStored), [false, false, true]);
         writeFileSync(file, `another-${ROOT_TOKEN}`);
         server = await start();
-        assert.match(
-          (await as('', `user list --token-file ${file}`)).stdout,
-          /app +write "a\/", read "b\/" +watches=5 +\w{12} \(until/,
-        );
+        const { stdout } = await as('', `user list --token-file ${file}`);
+        const row = cellsOf(stdout, /^app /).join(' | ');
+        assertMentions(row, '"a/"', '"b/"', 'watches=5');
+        const tokenId = hashOfToken(token).slice(0, 12);
+        assertGolden('row of a user', row.replace(tokenId, '<token id>').replace(/[\d-]{10}T[\d:]{8}Z/, '<time>'));
         assert.match((await as(ROOT_TOKEN, 'status')).stderr, /ERAFT_UNAUTHENTICATED/);
         assert.equal((await as(token, 'put a/1 x')).code, 0);
       } finally {

@@ -10,10 +10,13 @@ import { encodeJson } from '../../ts/proto/json-frames.js';
 import { hashOfToken } from '../../ts/proto/users.js';
 import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
 import { Messages } from '../support/http.js';
+import { assertMentions } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const ANYWHERE = { listen: '127.0.0.1:0' };
 const addressOf = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
@@ -104,10 +107,8 @@ for (const isSplit of [false, true]) {
         return address;
       };
       await writeFile(join(dir, 'backup'), first.backup());
-      assert.match(
-        (await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')])).stdout,
-        /restored 2 keys/,
-      );
+      const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
+      assertMentions(stdout, 2); // the number of keys, which leaves out the row of the users
       const restored = await open({ ...at('restored'), listen: await addressOf() });
       const address = await check(restored);
       if (isSplit) await restored.cluster.split('k');
@@ -140,7 +141,11 @@ storesTest(
     assert.equal(await statusAt(address, token), 200);
     const ask = async (method: string, query: string): Promise<string> =>
       (await fetch(`http://${address}/v1/kv/k?${query}`, { method, headers: bearer(token) })).text();
-    for (const method of ['GET', 'PUT']) assert.match(await ask(method, 'timeout=100'), /confirm its users/);
+    for (const method of ['GET', 'PUT']) {
+      const { code, message } = JSON.parse(await ask(method, 'timeout=100'));
+      assert.equal(code, 'ERAFT_UNAVAILABLE');
+      assertGolden('users not confirmed by a leader', message);
+    }
     assert.equal(await ask('GET', 'consistency=stale'), 'v');
     await start(1);
     while ((await statusAt(address, token)) !== 401);

@@ -58,7 +58,7 @@ guardedTest('connections and watches count over all doors, and are given back', 
 
   const watcher = await tokenOf(node.store, 'watcher', { read: [''], limits: { watches: 1 } });
   const redis = node.redis(watcher);
-  await assert.rejects(redis.subscribe('a', 'b'), /watches is 1/);
+  await assert.rejects(redis.subscribe('a', 'b'), /\bwatches\b.*\b1\b|\b1\b.*\bwatches\b/);
   await redis.subscribe('a');
   assert.equal((await node.ask(watcher, 'GET /v1/watch')).status, 429);
   await redis.unsubscribe('a');

@@ -98,8 +98,8 @@ test('damage in what was acknowledged: the replica says where, is given everythi
     bytes[at] = (bytes[at] ?? 0) ^ 1;
     writeFileSync(segment, bytes);
     await cluster.start(damaged);
-    await cluster.logged(damaged, 'the log is repaired');
-    assert.match(cluster.log(damaged), /damaged/);
+    await cluster.logged(damaged, '"event":"log-repaired"');
+    assert.match(cluster.log(damaged), /"event":"log-damaged"/);
     const aside = readdirSync(log).filter((name) => name.endsWith('.damaged'));
     assert.deepEqual(
       aside.map((name) => readFileSync(join(log, name)).equals(bytes)),

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 import { Workload } from './workload.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const KILLS = process.env.ERAFT_SOAK === '1' ? 100 : 10;
 
 /** A cluster under load from two clients, torn down whatever happens. */
@@ -110,11 +112,12 @@ test('a firewall that is closed one way between the leader and a follower: the t
     const leader = await cluster.leader();
     const [follower = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
     cluster.block(follower, leader);
-    await cluster.logged(leader, 'this node makes way');
+    await cluster.logged(leader, '"event":"yielding-leadership"');
     assert.equal(await cluster.leader(leader), third);
     await load.progress(100);
     const { stdout } = await eraft(['status', '--endpoints', cluster.endpoints[leader - 1] ?? '']);
-    assert.match(stdout, new RegExp(`replica ${follower} runs, but replica ${leader} does not reach it`));
+    const remark = /^.*eraft doctor.*$/m.exec(stdout)?.[0] ?? stdout;
+    assertGolden('one-way link', remark.replaceAll(`${follower}`, '<follower>').replaceAll(`${leader}`, '<leader>'));
   });
 });
 

@@ -10,7 +10,7 @@ test('a store alone grows to three and to five, and shrinks to three, while proc
   underLoad(async (fleet, client, load, first) => {
     await fleet.start(2);
     await fleet.start(3);
-    await first.says(/voters 1, 2, 3(?!,)/);
+    await first.says(/"voters":\[1,2,3\]/);
     await fleet.stop(2, 'SIGKILL');
     await load.progress(100);
     await fleet.start(2);
@@ -18,7 +18,7 @@ test('a store alone grows to three and to five, and shrinks to three, while proc
     await client.cluster.setVoters(5);
     await fleet.start(4);
     await fleet.start(5);
-    await first.says(/voters 1, 2, 3, 4, 5(?!,)/);
+    await first.says(/"voters":\[1,2,3,4,5\]/);
     const leader = (await client.cluster.nodes()).find((node) => node.leader)?.id ?? 0;
     await fleet.stop(leader, 'SIGKILL');
     await load.progress(100);
@@ -42,7 +42,7 @@ test(`each of ${MACHINES} machines is lost in turn, and replaced`, () =>
     await client.cluster.setVoters(MACHINES);
     for (let machine = 2; machine <= MACHINES; machine++) await fleet.start(machine);
     const all = Array.from({ length: MACHINES }, (_, i) => i + 1);
-    await first.says(new RegExp(`voters ${all.join(', ')}(?!,)`));
+    await first.says(new RegExp(`"voters":\\[${all.join()}\\]`));
     for (const lost of all) {
       await fleet.lose(lost);
       const newcomer = MACHINES + lost;

@@ -3,11 +3,15 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { eraft } from '../support/cli.js';
+import { VERSION } from '../../ts/base/version.js';
+import { EXIT } from '../../ts/cli/exit.js';
+import { eraft, type Ran } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
+import { assertMentions } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
+import { until } from '../support/until.js';
 import { Workload } from './workload.js';
 
 test(
@@ -58,20 +62,27 @@ test(
           assert.equal(await caughtUp(), before);
           await load.progress(50);
         }
-        const table = await run('status');
-        assert.match(
-          table,
-          new RegExp(`feature level ${before + 1} comes into force when .* replica ${leader} runs eraft`),
-        );
+        // Remarks follow the heading, the column names and a row for each node.
+        const remarks = async (): Promise<string[]> =>
+          (await run('status'))
+            .trimEnd()
+            .split('\n')
+            .slice(2 + cluster.ids.length);
+        const [pending = ''] = await remarks();
+        assertMentions(pending, before + 1, leader, VERSION);
 
         await run('node', 'lead', String(one));
         await cluster.exchange(leader, next);
         while ((await caughtUp()) === before);
-        assert.doesNotMatch(await run('status'), /comes into force when/);
+        await until(async () => assert.deepEqual(await remarks(), []));
         await load.progress(50);
 
-        const words = new RegExp(`install eraft ${NEXT_VERSION} or newer[^]*ERAFT_VERSION \\(exit 3\\)`);
-        await assert.rejects(cluster.exchange(two, EXECUTABLE), words);
+        const assertTooOld = ({ code, stderr }: Pick<Ran, 'code' | 'stderr'>): void => {
+          assert.equal(code, EXIT.environment, stderr);
+          assertMentions(stderr, 'ERAFT_VERSION', NEXT_VERSION);
+        };
+        await assert.rejects(cluster.exchange(two, EXECUTABLE));
+        assertTooOld({ code: await cluster.ended(two), stderr: cluster.log(two) });
         const addresses = [
           '--listen',
           `127.0.0.1:${await freePort()}`,
@@ -79,11 +90,11 @@ test(
           `127.0.0.1:${await freePort()}`,
         ];
         const newcomer = ['--data-dir', join(folder, 'new'), ...addresses, '--join', cluster.endpoints.join(',')];
-        assert.match((await eraft(['serve', ...newcomer])).stderr, words);
+        assertTooOld(await eraft(['serve', ...newcomer]));
         await cluster.exchange(two, next);
         await caughtUp();
         await run('backup', join(folder, 'after'));
-        assert.match((await restore('after')).stderr, words);
+        assertTooOld(await restore('after'));
         assert.equal((await restore('before')).code, 0);
 
         await load.stop();

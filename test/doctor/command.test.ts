@@ -7,7 +7,11 @@ import type { Diagnosis } from '../../ts/doctor/diagnose.js';
 import { Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, mentions } from '../support/output.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 /** eraft on a machine with a wrong clock and a low limit. */
 const NEGLECTED = `
@@ -25,30 +29,47 @@ test(
     withFolder(async (folder) => {
       const cluster = await ProcessCluster.prepare({ faultyDisks: true, cuttable: true });
       t.after(() => cluster.stop());
-      const finds = async (what: RegExp): Promise<string> => {
+      const doctor = async (...flags: string[]): Promise<string> => {
+        const { stdout, stderr, code } = await eraft(['doctor', '-e', cluster.endpoints[0] ?? '', ...flags]);
+        assert.deepEqual([code, stderr, t.signal.aborted], [1, '', false], stdout);
+        return stdout;
+      };
+      /** Runs the doctor until it reports `code` in a finding whose `part` mentions `values`. */
+      const finds = async (code: string, part: 'what' | 'remedy', ...values: number[]) => {
         for (;;) {
-          const { stdout, stderr, code } = await eraft(['doctor', '-e', cluster.endpoints[0] ?? '']);
-          assert.deepEqual([code, stderr, t.signal.aborted], [1, '', false], stdout);
-          if (what.test(stdout)) return stdout;
+          const { findings } = JSON.parse(await doctor('--json')) as Diagnosis;
+          const found = findings.find((it) => it.code === code && mentions(it[part], ...values));
+          if (found !== undefined) return { ...found, all: findings };
         }
       };
-      await finds(/CRITICAL: No node answers\n.*nothing listens there/);
+      const silence = await finds('no-answer', 'what');
+      assert.equal(silence.severity, 'critical');
+      assertMentions(silence.why, 'ECONNREFUSED');
+      assertGolden('report when no node answers', await doctor());
       await writeFile(join(folder, 'neglected.mjs'), NEGLECTED);
       await cluster.exchange(1, join(folder, 'neglected.mjs'));
-      await finds(/has not formed yet\n.*\n {2}do: +Start nodes 2 and 3/);
+      assertGolden('remedy of not-formed', (await finds('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
-      assert.match(await finds(/clock of node 1 is 10 min ahead/), /Node 1 may open only 500 files/);
+      const clock = await finds('clock-off', 'what', 1, 10);
+      assertGolden('clock-off', clock.what);
+      assert.ok(clock.all.some(({ code, what }) => code === 'file-limit-low' && mentions(what, 1, 500)));
       await cluster.membershipKnown();
       await client.cluster.lead(2);
       cluster.disk(3, 'stall', true);
       await client.put('a', 'b');
-      await finds(/CRITICAL: The disk of node 3 has not answered/);
+      const stalled = await finds('disk-stalled', 'what', 3);
+      assert.equal(stalled.severity, 'critical');
+      assertGolden('disk-stalled', stalled.what.replace(/[\d.]+ (s|min)\b/, '<duration>'));
       cluster.disk(3, 'stall', false);
       cluster.isolate(1);
-      assert.doesNotMatch(await finds(/Node 1 runs, but nodes 2 and 3 cannot reach it/), /No majority/);
+      const isolated = await finds('link-broken', 'what', 1, 2, 3);
+      assertGolden('link-broken', isolated.what);
+      assert.ok(isolated.all.every(({ code }) => code !== 'no-majority'));
       await Promise.all([cluster.kill(2), cluster.kill(3)]);
-      await finds(/CRITICAL: No majority.*\n.*\n {2}do: +Bring back nodes 2 and 3/);
+      const lost = await finds('no-majority', 'remedy', 2, 3);
+      assert.equal(lost.severity, 'critical');
+      assertGolden('remedy of no-majority', lost.remedy);
     }),
 );
 
@@ -70,6 +91,6 @@ test('runs every check over TLS, and blames no cluster for a missing token', { t
       checks.filter((check) => check.state === 'unknown' || (isOwn(check.name) && !/ok|note/.test(check.state))),
       [],
     );
-    assert.match(stdout, /the first expires in 365 days/);
+    assertMentions(checks.find(({ name }) => name === 'certificates')?.seen ?? '', 365);
   }),
 );

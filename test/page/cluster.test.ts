@@ -2,11 +2,19 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';
-import type { Diagnosis } from '../../ts/doctor/diagnose.js';
+import { type Diagnosis, diagnose } from '../../ts/doctor/diagnose.js';
+import type { Finding } from '../../ts/doctor/finding.js';
 import type { Point } from '../../ts/doctor/trend.js';
+import { parseClusterStatus } from '../../ts/proto/status.js';
 import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/output.js';
 import { ProcessCluster } from '../support/process-cluster.js';
+import { until } from '../support/until.js';
+import { textOf } from './text.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 describe('the page of a cluster', { timeout: 240_000 }, () => {
   let cluster: ProcessCluster;
@@ -20,6 +28,13 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
   });
   after(() => cluster.stop());
   const visit = visitor();
+
+  /** Waits until the status of node 1 leads to a finding with `code`, and returns that finding. */
+  const finding = (code: string): Promise<Finding> =>
+    until(async () => {
+      const { findings } = diagnose(parseClusterStatus(await (await fetch(`${url}v1/status`)).text()));
+      return findings.find((each) => each.code === code) ?? assert.fail(`no ${code} in ${JSON.stringify(findings)}`);
+    });
 
   test('shows who leads, and what other nodes did before it was opened', async () => {
     for (let points: Point[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
@@ -73,13 +88,17 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
       url,
       async (page) => {
         await cluster.kill(3);
-        await sees(page, 'Node 3 does not answer');
+        const away = await finding('node-away');
+        assertMentions(away.what, 3);
+        await sees(page, away.what);
         await cluster.kill(2);
-        await page.getByRole('heading', { name: 'No majority: 2 of 3 voting nodes missing' }).waitFor();
+        const lost = await finding('no-majority');
+        assertMentions(lost.what, 2, 3);
+        await page.getByRole('heading', { name: lost.what }).waitFor();
         const { stdout } = await eraft(['doctor', '--json', '-e', cluster.endpoints.join(',')]);
         const [first, second] = (JSON.parse(stdout) as Diagnosis).findings;
         assert.deepEqual([first?.code, second?.code], ['no-majority', 'shards-down']);
-        await sees(page, `Do this first: ${first?.remedy.replaceAll('`', '')}`);
+        await sees(page.locator('.health .notice'), `${first?.remedy.replaceAll('`', '')}`);
         await sees(page, `${second?.what}. ${second?.why}`);
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Shards' }).click();
@@ -89,11 +108,11 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
           .waitFor();
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Keys' }).click();
-        await sees(page, 'it may be old');
         await sees(page, 'hello');
+        assertGolden('stale keys', await textOf(page.locator('p[role=alert]').last()));
 
         await cluster.kill(1);
-        await sees(page, 'No contact with node 1');
+        assertGolden('own node is down', await textOf(page.locator('.health[role=alert] h1')));
         assert.equal(
           await page.getByRole('link', { name: 'node 2' }).getAttribute('href'),
           `http://${cluster.endpoints[1]}/`,

@@ -5,11 +5,20 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
+import type { Locator, Page } from 'playwright-core';
+import { diagnose } from '../../ts/doctor/diagnose.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
 import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, maskNumbers } from '../support/output.js';
 import { freePort } from '../support/ports.js';
+import { textOf } from './text.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const signInAlertIn = (page: Page): Locator => page.locator('form:has(input[type=password])').getByRole('alert');
+const dialogAlertIn = (page: Page): Locator => page.getByRole('dialog').getByRole('alert');
 
 function withStore(
   body: (store: Store, url: string) => Promise<void>,
@@ -46,7 +55,8 @@ describe('the page of a store', { timeout: 240_000 }, () => {
         await Promise.all([kv.put('z', 'elsewhere'), kv.put('user:60', 'theirs')]);
         await sees(page.locator('table'), 'theirs');
         await button(page, 'Save').click();
-        await sees(page, /changed meanwhile.*theirs/);
+        await sees(dialogAlertIn(page), 'theirs');
+        assertGolden('key changed concurrently', await textOf(dialogAlertIn(page)));
         assert.equal(await kv.get('user:60'), 'theirs');
         await assertAccessible(page);
         await confirm(page, 'Overwrite');
@@ -60,7 +70,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
         await button(page, 'New key').click();
         await field(page, 'Key').fill('user:60');
         await button(page, 'Save').click();
-        await sees(page, 'exists already');
+        assertGolden('key exists', await textOf(dialogAlertIn(page)));
         await field(page, 'Key').fill('user:brief');
         await page.getByLabel('Expires').fill('1');
         await confirm(page, 'Save');
@@ -91,7 +101,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
           }
           await assertAccessible(page);
           await button(page, 'large').click();
-          await sees(page, 'too large to edit');
+          assertGolden('value too large', await textOf(page.getByRole('dialog').locator('.notice')));
         },
         PHONE,
       );
@@ -149,21 +159,25 @@ describe('the page of a store', { timeout: 240_000 }, () => {
               const refusal = page.waitForResponse((response) => response.status() === 401);
               await signIn('wrong');
               assert.match((await refusal).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/); // else the browser asks for a password
-              await sees(page, 'not accepted');
+              assertGolden('token refused', await textOf(signInAlertIn(page)));
               await signIn(eve.token);
-              await sees(page, 'The certificate of node 1 expires in 10 days');
+              const expiry = diagnose(await store.status()).findings.find(({ code }) => code === 'certificate-expiry');
+              assert.ok(expiry);
+              assertMentions(expiry.what, 1, 10);
+              await sees(page, expiry.what);
               await page.getByRole('link', { name: 'Shards' }).click();
               await sees(page, 'From key');
               assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
               await button(page, 'Sign out eve').click();
               await signIn(ada.token);
               await button(page, 'app/a').click();
-              await sees(page, 'You may not change this key');
+              const hint = page.getByRole('dialog').locator('span:has(+ button)');
+              assertGolden('read-only key', maskNumbers(await textOf(hint)));
               await confirm(page, 'Close');
               await button(page, 'app/own/b').click();
               await confirm(page, 'Save');
               await store.users.revoke('ada', ada.id);
-              await sees(page, 'not accepted');
+              assertGolden('token refused', await textOf(signInAlertIn(page)));
               assert.doesNotMatch(await page.content(), /app\//);
               assert.equal(
                 await page.evaluate('sessionStorage.length + localStorage.length + document.cookie.length'),
@@ -192,7 +206,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
             await button(page, `Move shard ${id}`).click();
             for (const box of await page.getByRole('dialog').getByRole('checkbox').all()) await box.uncheck();
             await button(page, 'Move').click();
-            await sees(page, 'Choose 1 or more nodes');
+            assertGolden('move to no node', await textOf(dialogAlertIn(page)));
             await page.getByRole('checkbox', { name: 'Node 2' }).check();
             await confirm(page, 'Move');
             assert.deepEqual((await store.cluster.shards()).shards[1]?.nodes, [2]);

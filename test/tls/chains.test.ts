@@ -3,9 +3,14 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { EXIT } from '../../ts/cli/exit.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, firstLine, rejectionMessage } from '../support/output.js';
 import { storesTest } from '../support/stores.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
   const make = (name: string, issuer: string, ...extensions: string[]): string => {
@@ -24,13 +29,16 @@ storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
     return loadTls({ ca, cert, key: join(dir, 'eraft-node-1.key') }, { hasPeers: true });
   };
   await loadBelow();
-  await assert.rejects(loadBelow('extendedKeyUsage=serverAuth'), /another use/);
-  await assert.rejects(loadBelow('nameConstraints=permitted;DNS:other.test'), /would refuse/);
+  assertGolden('wrong key usage', await rejectionMessage(loadBelow('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'));
+  const constrained = await rejectionMessage(loadBelow('nameConstraints=permitted;DNS:other.test'), 'ERAFT_TLS');
+  assertGolden('name constraint', constrained.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'));
 });
 
 storesTest('a renewal drops no host unnoticed', async (_, dir) => {
   await eraft(['cert', 'init', 'db1,10.0.0.1', '--dir', dir]);
   const renew = (hosts: string) => eraft(['cert', 'node', '1', hosts, '--force', '--dir', dir]);
-  assert.match((await renew('db1')).stderr, /also for 10.0.0.1/);
+  const dropping = await renew('db1');
+  assert.equal(dropping.code, EXIT.usage);
+  assertMentions(firstLine(dropping.stderr), '10.0.0.1');
   assert.match((await renew('db1,db,10.0.0.1')).stdout, /^node-1/);
 });

@@ -12,11 +12,26 @@ import { httpGet } from '../../ts/cli/http-get.js';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { ANYWHERE, ca, EXPIRED, inFiles, knock, ofClient, ofNode, THEIRS, until } from '../support/certificates.js';
+import {
+  ANYWHERE,
+  ca,
+  EXPIRED,
+  inFiles,
+  knock,
+  ofClient,
+  ofNode,
+  type Pems,
+  THEIRS,
+  until,
+} from '../support/certificates.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS } from '../support/http.js';
 import { seededBytes } from '../support/seeds.js';
+import { rejectionMessage } from '../support/output.js';
 import { storesTest } from '../support/stores.js';
+import { clientRefusal, maskDates } from './refusals.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const DOORS = { listen: ANYWHERE, redis: ANYWHERE };
 const timeoutMs = 30_000;
 const get = (path: string, more = ''): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${more}\r\n`;
@@ -25,8 +40,8 @@ const UPGRADE = get(
   'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
 );
 
-function refused(address: string, tls: ClientTlsOptions | undefined, message: RegExp): Promise<void> {
-  return assert.rejects(Client.connect(address, { tls, timeoutMs }), { code: 'ERAFT_TLS', message });
+async function refused(address: string, tls: ClientTlsOptions | undefined, label: string): Promise<void> {
+  assertGolden(label, maskDates(await rejectionMessage(Client.connect(address, { tls, timeoutMs }), 'ERAFT_TLS')));
 }
 
 for (const server of FRONTS) {
@@ -53,9 +68,12 @@ for (const server of FRONTS) {
     const { body } = await httpGet(address, '/metrics', { tls: { ca }, timeoutMs });
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(end) / 1_000}$`, 'm'));
 
-    await assert.rejects(Client.connect(address, { timeoutMs: 1_000 }), /takes only TLS/);
+    // uWebSockets.js closes the connection without an answer, so the client retries until its timeout.
+    const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 1_000 : timeoutMs });
+    const plain = await rejectionMessage(connecting, server === 'uws' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS');
+    assertGolden(`client: no TLS, ${server}`, plain);
     assert.doesNotMatch(await knock(address, undefined, get('/v1/kv/a')), /200/);
-    assert.match(await knock(redisAddress, undefined, 'GET a\r\n'), /^-ERR .*takes only TLS/);
+    assertGolden('port: no TLS', clientRefusal(await knock(redisAddress, undefined, 'GET a\r\n')));
     // Who says nothing does not keep it from closing.
     for (const at of [address, redisAddress])
       await once(
@@ -66,18 +84,18 @@ for (const server of FRONTS) {
 
   storesTest(`${server}: a client with TLS never goes on without`, async (open) => {
     const { address } = await (await open()).serve({ listen: ANYWHERE, server });
-    await assert.rejects(Client.connect(address, { tls: { ca }, timeoutMs: 1_000 }), /does not speak TLS/);
+    await refused(address, { ca }, 'client: server without TLS');
   });
 }
 
 storesTest('a client believes only its authority, for the host that it has dialled', async (open) => {
   const store = await open();
   const { address } = await store.serve({ listen: ANYWHERE, tls: await ofNode(1, { hosts: ['db.example'] }) });
-  await refused(address, { ca }, /is for db.example, not for 127.0.0.1/);
-  await refused(address, { ca: THEIRS.cert }, /not signed by a trusted authority/);
-  await refused(address, {}, /not signed by a trusted authority/);
-  await refused(address, { ca: new Uint8Array() }, /not a whole certificate/);
-  await refused(address, await ofClient('alice', EXPIRED), /has expired/);
+  await refused(address, { ca }, 'client: server certificate for another host');
+  await refused(address, { ca: THEIRS.cert }, 'client: untrusted server');
+  await refused(address, {}, 'client: untrusted server');
+  await refused(address, { ca: new Uint8Array() }, 'client: empty CA');
+  await refused(address, await ofClient('alice', EXPIRED), 'client: own certificate expired');
   assert.equal((await store.metrics()).tls?.name, 'eraft-node-1');
 });
 
@@ -85,19 +103,22 @@ storesTest("every door refuses no certificate, a foreign one, an expired one and
   const store = await open({ tls: { ...(await ofNode(1)), requireClientCert: true } });
   const { address, redisAddress = '' } = await store.serve(DOORS);
   const callers = [
-    [undefined, /takes only TLS/],
-    [{ ca }, /needs the certificate of a client/],
-    [await ofClient('alice', {}, THEIRS), /not signed by a trusted authority/],
-    [await ofClient('alice', EXPIRED), /has expired/],
-    [await ofNode(1), /needs the certificate of a client/],
-    [await ofClient('alice'), /^(HTTP\/1.1 (101|200|404)|\+PONG)/],
+    [undefined, 'port: no TLS'],
+    [{ ca }, 'port: no client certificate'],
+    [await ofClient('alice', {}, THEIRS), 'port: untrusted certificate'],
+    [await ofClient('alice', EXPIRED), 'port: expired certificate'],
+    [await ofNode(1), 'port: no client certificate'],
   ] as const;
-  for (const [tls, answer] of callers) {
-    for (const request of [UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')])
-      assert.match(await knock(address, tls, request), answer);
-    assert.match(await knock(redisAddress, tls, 'PING\r\n'), answer);
-  }
-  await refused(address, { ca }, /needs the certificate of a client/);
+  const answersTo = (tls: Partial<Pems> | undefined): Promise<string[]> =>
+    Promise.all([
+      ...[UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')].map((request) => knock(address, tls, request)),
+      knock(redisAddress, tls, 'PING\r\n'),
+    ]);
+  for (const [tls, label] of callers)
+    for (const answer of await answersTo(tls)) assertGolden(label, clientRefusal(answer));
+  for (const answer of await answersTo(await ofClient('alice')))
+    assert.match(answer, /^(HTTP\/1.1 (101|200|404)|\+PONG)/);
+  await refused(address, { ca }, 'client: no client certificate');
 });
 
 storesTest('with access control, a certificate is its user at every door', async (open) => {
@@ -175,7 +196,7 @@ storesTest('beyond loopback, no port opens unprotected', async (open) => {
   await store.close();
   const guarded = await open({ auth: true });
   await assert.rejects(guarded.serve({ listen }), /eraft cert init/);
-  await assert.rejects(guarded.serve({ listen, tls }), /does not belong to this machine/);
+  assertGolden('address of another machine', await rejectionMessage(guarded.serve({ listen, tls }), 'ERAFT_IO'));
 });
 
 storesTest('nobody else can read the files of a store, whatever the umask', async (open, parent) => {

@@ -5,32 +5,38 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { createServer } from 'node:tls';
 import { infoOf } from '../../ts/base/feature-level.js';
+import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { Replica, type Store } from '../../ts/index.js';
 import { encodeMembersRequest } from '../../ts/proto/members.js';
 import { encodeGuestFrame, numberPeerFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
+import type { TlsOptions } from '../../ts/tls/options.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, type Pems, THEIRS, until } from '../support/certificates.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, rejectionMessage } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { seededBytes } from '../support/seeds.js';
 import { storesTest } from '../support/stores.js';
+import { maskDates, peerRefusal } from './refusals.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const free = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-/** Who would like to be taken for this node. */
+/** Certificates that must not pass for node `id`, each with the label of its refusal in the golden file. */
 async function impostorsOf(id: number) {
   return [
-    [await ofNode(id, {}, THEIRS), /not signed by a trusted authority/],
-    [await ofNode(id, EXPIRED), /has expired/],
-    [await ofClient('alice', { hosts: ['127.0.0.1'] }), /not that of a node/],
-    [await ofNode(id + 1), new RegExp(`is that of node ${id + 1}`)],
-    [await ofClient(`eraft-node-${id}`), /not that of a node|made for another use/],
+    [await ofNode(id, {}, THEIRS), 'untrusted certificate'],
+    [await ofNode(id, EXPIRED), 'expired certificate'],
+    [await ofClient('alice', { hosts: ['127.0.0.1'] }), 'certificate of a client'],
+    [await ofNode(id + 1), 'certificate of another node'],
+    [await ofClient(`eraft-node-${id}`), 'client certificate with the name of a node'],
   ] as const;
 }
 const EMPTY_HANDED = [
-  [undefined, /takes only TLS/],
-  [{ ca }, /has shown no certificate/],
+  [undefined, 'no TLS'],
+  [{ ca }, 'no certificate'],
 ] as const;
 
 function first(frame: Uint8Array): Uint8Array {
@@ -40,13 +46,17 @@ function first(frame: Uint8Array): Uint8Array {
 
 storesTest('a node starts only with its own certificate, and never tells its key', async (open) => {
   const listen = await free();
-  for (const [tls, message] of await impostorsOf(1))
-    await assert.rejects(open({ listen, tls }), { code: 'ERAFT_TLS', message });
+  const refusal = async (tls: TlsOptions): Promise<string> =>
+    maskDates(await rejectionMessage(open({ listen, tls }), 'ERAFT_TLS'));
+  for (const [tls, label] of await impostorsOf(1)) assertGolden(`start: ${label}`, await refusal(tls));
   const tls = await ofNode(1);
-  await assert.rejects(open({ listen, tls: { ...tls, ca: undefined } }), /give --tls-ca/);
-  await assert.rejects(open({ listen, tls: { ...tls, key: THEIRS.key } }), /belongs to another certificate/);
-  await assert.rejects(open({ listen, tls: { ...tls, key: 'absent.key' } }), /absent.key cannot be read/);
-  await assert.rejects(open({ listen, tls: { ...tls, key: btoa(tls.key) } }), /the key in tls.key cannot be read/);
+  await assert.rejects(open({ listen, tls: { ...tls, ca: undefined } }), { code: 'ERAFT_CONFIG', message: /--tls-ca/ });
+  assertGolden('start: key of another certificate', await refusal({ ...tls, key: THEIRS.key }));
+  assertGolden('start: missing key file', await refusal({ ...tls, key: 'absent.key' }));
+  const encoded = await refusal({ ...tls, key: btoa(tls.key) });
+  assert.ok(!encoded.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
+  // Whether the key is also too long for a file name depends on its random bytes.
+  assertMentions(encoded, 'tls.key');
 });
 
 storesTest('only its certificate speaks for a member, whoever has called', async (open) => {
@@ -57,8 +67,10 @@ storesTest('only its certificate speaks for a member, whoever has called', async
     socket.on('error', () => undefined).on('data', (bytes) => heard.push(bytes)),
   );
   await once(server.listen(parseHostPort(peers[2])).unref(), 'listening');
-  const start = async (said: string[]): Promise<Store> => {
-    const log = (_: string, facts?: object): void => void said.push(JSON.stringify(facts));
+  const start = async (refusals: string[]): Promise<Store> => {
+    const log: Logger['info'] = (_, fields) => {
+      if (fields?.code === 'ERAFT_TLS' && fields.peer === 2) refusals.push(String(fields.why));
+    };
     return open({
       id: 1,
       peers,
@@ -66,12 +78,13 @@ storesTest('only its certificate speaks for a member, whoever has called', async
       logger: { debug: () => undefined, info: log, warn: log, error: log },
     });
   };
-  for (const [tls, message] of impostors) {
+  for (const [tls, label] of impostors) {
     server.setSecureContext(tls);
-    const said: string[] = [];
-    await using _ = await start(said);
-    await until(() => heard.length > 0 || message.test(said.join()));
-    assert.equal(heard.length, 0, `it has spoken to an impostor: ${message}`);
+    const refusals: string[] = [];
+    await using _ = await start(refusals);
+    await until(() => heard.length > 0 || refusals.length > 0);
+    assert.equal(heard.length, 0, `it has spoken to an impostor: ${label}`);
+    assertGolden(`outgoing: ${label}`, refusals[0] ?? '');
   }
   server.setSecureContext(real);
   await start([]);
@@ -81,8 +94,8 @@ storesTest('only its certificate speaks for a member, whoever has called', async
   // All that they say is right.
   const its = decodePeerHello(new Uint8Array(heard[0] ?? []).slice(PEER_PREFIX_BYTES));
   const hello = first(encodePeerHello({ ...its, replica: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }));
-  for (const [tls, message] of [...EMPTY_HANDED, ...impostors])
-    assert.match(await knock(peers[1], tls, hello), message);
+  for (const [tls, label] of [...EMPTY_HANDED, ...impostors])
+    assertGolden(`incoming: ${label}`, peerRefusal(await knock(peers[1], tls, hello)));
   const silent = Array.from({ length: 100 }, () => connect(parseHostPort(peers[1])).on('error', () => undefined));
   await Promise.all(silent.map((socket) => once(socket, 'connect')));
   assert.ok((await knock(peers[1], real, hello)).includes(its.founders));
@@ -104,10 +117,15 @@ storesTest('a certificate joins as the node that it names, once', async (open, d
 
   const asked = { what: 'join', id: 3, uid: '3'.repeat(16), address: await free(), ...infoOf(BUILD) } as const;
   const question = first(encodeGuestFrame(PEER_FRAME.question, encodeMembersRequest(asked)));
-  for (const [tls, message] of [...EMPTY_HANDED, ...(await impostorsOf(3))])
-    assert.match(await knock(peers[1], tls, question), message);
-  for (const at of [peers[1], address]) await assert.rejects(joining(at, undefined), /takes only TLS/);
-  await assert.rejects(joining(address, await ofNode(2)), /member with another data folder.*eraft cert node 3/);
+  for (const [tls, label] of [...EMPTY_HANDED, ...(await impostorsOf(3))])
+    assertGolden(`join request: ${label}`, peerRefusal(await knock(peers[1], tls, question)));
+  const refusal = (at: string, tls: Pems | undefined): Promise<string> =>
+    rejectionMessage(joining(at, tls), 'ERAFT_TLS');
+  const ports = Object.entries({ 'peer port': peers[1], 'client port': address });
+  for (const [port, at] of ports) assertGolden(`join at the ${port}: no TLS`, await refusal(at, undefined));
+  const taken = await refusal(address, await ofNode(2));
+  assertMentions(taken, 'eraft cert node 3');
+  assertGolden('join: certificate of a member', taken);
   assert.deepEqual(await ids(), [1, 2]);
 
   const [third, fourth] = [await ofNode(3), await ofNode(4)];
@@ -117,7 +135,11 @@ storesTest('a certificate joins as the node that it names, once', async (open, d
 
   await store.cluster.remove(4);
   await early.close();
-  for (const at of [peers[1], address]) await assert.rejects(joining(at, fourth), /was removed.*eraft cert node 5/);
+  for (const [port, at] of ports) {
+    const removed = await refusal(at, fourth);
+    assertMentions(removed, 'eraft cert node 5');
+    assertGolden(`join at the ${port}: certificate of a removed node`, removed);
+  }
   assert.deepEqual(await ids(), [1, 2, 3]);
 });
 
@@ -135,5 +157,5 @@ storesTest('a state machine is replicated over TLS', async (_, dir) => {
   await using one = both[0];
   await using _two = both[1];
   assert.equal(await one.propose('x', { timeoutMs: 30_000 }), 'done');
-  assert.match(await knock(peers[1], undefined, 'hello'), /takes only TLS/);
+  assertGolden('incoming: no TLS', peerRefusal(await knock(peers[1], undefined, 'hello')));
 });

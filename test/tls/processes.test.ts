@@ -7,9 +7,13 @@ import { Client, type ClientTlsOptions } from '../../ts/client.js';
 import { knock, until } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/output.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
+import { clientRefusal, peerRefusal } from './refusals.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const IDS = [1, 2, 3];
 
 /** Counts up without a pause while `work` runs. No call may fail. @returns how often */
@@ -78,9 +82,12 @@ test('a cluster turns TLS on node by node, and no write is lost or fails', { tim
         eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(alice.stdout)]);
       assert.equal(Number((await asAlice('get', 'count')).stdout), plain + encrypted);
       assert.equal((await asAlice('backup', join(dir, 'backup'))).code, 0);
-      assert.match((await eraft(['status', '-e', endpoints])).stderr, /takes only TLS/);
-      for (const port of ports.slice(1))
-        assert.match(await knock(`127.0.0.1:${port}`, undefined, 'hello'), /takes only TLS/);
+      assertMentions((await eraft(['status', '-e', endpoints])).stderr, '--tls-ca');
+      const plainAnswer = (port: number): Promise<string> => knock(`127.0.0.1:${port}`, undefined, 'hello');
+      for (const id of IDS) {
+        assertGolden('client port', clientRefusal(await plainAnswer(portOf(id))));
+        assertGolden('peer port', peerRefusal(await plainAnswer(portOf(id + 3))));
+      }
     } finally {
       await Promise.all([...servers.values()].map((server) => server.stop('SIGKILL')));
     }

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { describe } from 'node:test';
 import { connect } from 'node:tls';
 import { systemClock } from '../../ts/base/clock.js';
+import type { Logger } from '../../ts/base/logger.js';
 import { Client } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
@@ -22,10 +23,13 @@ import {
   THEIRS,
   until,
 } from '../support/certificates.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS } from '../support/http.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
+import { clientRefusal, maskDates, peerRefusal } from './refusals.js';
 
+const assertGolden = goldenFile(import.meta.url);
 const BOTH = ca + THEIRS.cert;
 
 describe('renewal', { concurrency: true }, () => {
@@ -46,22 +50,22 @@ describe('renewal', { concurrency: true }, () => {
       await look();
       return tls.status.problem ?? '';
     };
-    for (const [files, why] of [
-      [{ cert: next.cert.slice(0, 300) }, /not a whole certificate/],
-      [{ cert: next.cert }, /belongs to another certificate/],
-      [{ key: '' }, /not a whole private key/],
-      [{ ca: '' }, /not a whole certificate/],
-      [{ ca: BOTH.slice(0, -100) }, /not a whole certificate/],
-      [{ ca: next.ca.trimEnd() + THEIRS.cert }, /lacks a line break between two certificates/],
-      [{ ca: THEIRS.cert }, /not signed by a trusted/],
-      [await ofNode(1, EXPIRED), /has expired/],
-      [await ofNode(2), /is that of node 2/],
+    for (const [files, label] of [
+      [{ cert: next.cert.slice(0, 300) }, 'truncated certificate'],
+      [{ cert: next.cert }, 'certificate without its key'],
+      [{ key: '' }, 'empty key'],
+      [{ ca: '' }, 'incomplete CA'],
+      [{ ca: BOTH.slice(0, -100) }, 'incomplete CA'],
+      [{ ca: next.ca.trimEnd() + THEIRS.cert }, 'CAs without a line break'],
+      [{ ca: THEIRS.cert }, 'another CA'],
+      [await ofNode(1, EXPIRED), 'expired certificate'],
+      [await ofNode(2), 'certificate of another node'],
     ] as const) {
       await inFiles(dir, { ...old, ...files });
-      assert.match(await problem(), why);
+      assertGolden(label, maskDates(await problem()));
     }
     await rm(pathsIn(dir).key);
-    assert.match(await problem(), /no such file/);
+    assertGolden('missing key file', await problem());
     await inFiles(dir, { ...old, ca }); // the second authority is not written yet
     await look();
     assert.deepEqual(tls.material.texts, old);
@@ -108,8 +112,8 @@ describe('renewal', { concurrency: true }, () => {
     async (open, dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
       let renewals = 0;
-      const log = (text: string): void => {
-        if (text === 'new TLS files are in use') renewals++;
+      const log: Logger['info'] = (_, fields) => {
+        if (fields?.event === 'tls-reloaded') renewals++;
       };
       const logger = { debug: log, info: log, warn: log, error: log };
       const start = async (id: number) =>
@@ -145,8 +149,9 @@ describe('renewal', { concurrency: true }, () => {
       }
       await client.put('a', 'c');
       await until(() => thief.destroyed);
-      assert.match(await knock(redisAddress, stolen, 'PING\r\n'), /not signed by a trusted/);
-      assert.match(await knock(peers[1], { ...(await ofNode(2)), ca: BOTH }, 'hello'), /not signed by a trusted/);
+      assertGolden('caller of the old CA', clientRefusal(await knock(redisAddress, stolen, 'PING\r\n')));
+      const oldNode = { ...(await ofNode(2)), ca: BOTH };
+      assertGolden('caller of the old CA', peerRefusal(await knock(peers[1], oldNode, 'hello')));
     },
   );
 });

@@ -17,7 +17,10 @@ export async function tryDocker(lab: Lab, take: Take): Promise<void> {
   const names = Object.keys(services);
   const dns = names.map((name, i) => `10.0.0.${11 + i} ${name}`);
   const operator = await machineIn(lab, 'docker', 19, dns);
-  await operator.run(`! env ${quoted([...IMAGE.variables, ...IMAGE.entrypoint, ...words('CMD')])}`, /not protected/);
+  await operator.run(
+    `! env ${quoted([...IMAGE.variables, ...IMAGE.entrypoint, ...words('CMD')])}`,
+    /--insecure.*ERAFT_CONFIG/s,
+  );
   await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(take).join(' && '));
   const hosts: Host[] = [];
   for (const [i, name] of names.entries()) {

@@ -57,10 +57,10 @@ export async function tryCluster(operator: Machine, hosts: readonly Host[]): Pro
     await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
   }
   await nodes[0]?.stop();
-  await nodes[0]?.says(/"stopped"/);
+  await nodes[0]?.says(/"event":"stopped"/);
   for (const command of first.probes) await first.machine.run(`! ${command}`);
   nodes[0] = await start(first);
-  await nodes[0].says(/data recovered/);
+  await nodes[0].says(/"event":"serving".*"isNew":false/);
   await probe(first);
   await operator.until(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
   return nodes;

@@ -28,8 +28,8 @@ async function shards(one: Machine, take: Take): Promise<void> {
     await one.run(take(what).replace(`${what} 3`, () => `${what} ${second}`));
   await one.run(take('set replicas'));
   await one.run(take('--at'));
-  await one.run(take('set split-size'), /over 2.0 GiB or/);
-  await one.run(take('set split-load'), /over 2.0 GiB$/m);
+  await one.run(take('set split-size'), /2\.0 GiB.*\/s\b/);
+  await one.run(take('set split-load'), /^(?!.*\/s\b).*2\.0 GiB/s);
   await one.until(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
 }
 
@@ -58,9 +58,12 @@ async function operations(lab: Lab, take: Take): Promise<void> {
   await one.run(take('node remove 5'));
 
   await stopAll(servers);
-  await one.run(take('--dry-run'), /last term.*last index/s);
+  await one.run(take('--dry-run'), /\/var\/lib\/eraft.*\b[0-9a-f]{32}\b/s);
   lab.write('recover.sh', take('eraft recover'));
-  await one.run(`echo yes | script -qec 'bash recover.sh' /dev/null`, /Type yes.*\/var\/lib\/eraft\/before-recovery/s);
+  await one.run(
+    `echo yes | script -qec 'bash recover.sh' /dev/null`,
+    /\/var\/lib\/eraft\b.*\byes\b.*\/var\/lib\/eraft\/before-recovery/s,
+  );
   await one.start(SERVE);
   const rejoin = take('--listen 10.0.0.2');
   for (const [i, machine] of [two, three].entries()) {
@@ -103,14 +106,14 @@ export const OPERATING: Walks = {
     await one.start('eraft cluster');
     await one.run(take('eraft backup'));
     await one.run(take('node lead'), /^2 \*/m);
-    await one.run(take('node remove'), /2 nodes vote/);
+    await one.run(take('node remove'), /^eraft: .*\b2\b/m); // warns of the even number of voters
   },
 
   async 'docs/configuration.md'(lab, take) {
     const one = await lab.machine();
     lab.write('eraft.toml', take('[peers]'));
-    await stopAll([await one.start('eraft serve --config eraft.toml', /serving clients on 10.0.0.1:2460/)]);
-    await one.start(take('eraft cluster'), /5 nodes are running with 8 shards/);
+    await stopAll([await one.start('eraft serve --config eraft.toml', /"event":"serving","address":"10.0.0.1:2460"/)]);
+    await one.start(take('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
     await one.until(READY);
     await one.run(take('eraft put'));
     await one.run('curl 127.0.0.1:2460/v1/kv/note', /^--json$/);
