@@ -17,7 +17,7 @@ import { ROOT } from '../support/sources.js';
 const PATIENCE_MS = 120_000;
 const POLL_MS = 100;
 /** What `eraft serve` and `eraft cluster` say when they have started. */
-const SERVING = /serving clients on|Ctrl-C stops/;
+const SERVING = /"event":"serving"|npx eraft status/;
 
 /** A command that goes on, as in another terminal. */
 export interface Running {

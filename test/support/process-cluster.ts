@@ -166,7 +166,7 @@ export class ProcessCluster {
       const read = (chunk: Buffer): void => {
         member.log += chunk.toString();
         member.output.emit('log');
-        if (/serving clients/.test(member.log)) resolve();
+        if (/"event":"serving"/.test(member.log)) resolve();
       };
       child.stdout.on('data', read);
       child.stderr.on('data', read);

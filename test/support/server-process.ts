@@ -44,7 +44,7 @@ export class Server {
       },
     );
     const server = new Server(child);
-    await server.says(/serving clients on/);
+    await server.says(/"event":"serving"/);
     return server;
   }
 
