@@ -90,7 +90,7 @@ export class History {
         shard,
         nodes,
         learners,
-        ...(!this.#shards.has(shard) && origin),
+        ...(!this.#shards.has(shard) && { event: 'shard-split', ...origin }),
       });
     }
     for (const [shard, versions] of later) this.#shards.set(shard, versions);

@@ -37,12 +37,12 @@ export class DiskNews {
   onUnfit(group: number, health: 'full' | 'stalled', pendingMs: number): void {
     const isKnown = [...this.#unfit.values()].includes(health);
     this.#unfit.set(group, health);
-    if (!isKnown) this.#logger.warn(TOLD[health], { replica: this.#replica, pendingMs });
+    if (!isKnown) this.#logger.warn(TOLD[health], { replica: this.#replica, health, pendingMs });
   }
 
   onFit(group: number): void {
     const wasLast = this.#unfit.delete(group) && this.#unfit.size === 0;
-    if (wasLast) this.#logger.info('the disk works again', { replica: this.#replica });
+    if (wasLast) this.#logger.info('the disk works again', { replica: this.#replica, health: 'well' });
   }
 
   onGone(group: number): void {

@@ -86,7 +86,7 @@ export class Complaints {
   garbage(peer: Peer | undefined, link: TcpLink, error: unknown): void {
     if (peer !== undefined) peer.garbage++;
     if (!this.#mayLogGarbage()) return;
-    const facts = { from: link.place, peer: link.peer, error };
+    const facts = { event: 'invalid-frame', from: link.place, peer: link.peer, error };
     this.#o.logger.warn('closed a connection to a peer: it sent something that is not eraft', facts);
   }
 

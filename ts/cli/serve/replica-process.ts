@@ -88,7 +88,10 @@ export async function runReplica(
  */
 function staysWith({ cause, message }: EraftError, logger: Logger): boolean {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_CANNOT_APPLY') return false;
-  logger.error('nothing is served any more, and a restart does not help: running on to tell why', { error: message });
+  logger.error('nothing is served any more, and a restart does not help: running on to tell why', {
+    code: cause.code,
+    error: message,
+  });
   return true;
 }
 

@@ -321,6 +321,7 @@ export class Admission {
     logger.error(
       'this replica may have forgotten confirmed writes: it does not vote until the others have given them back',
       {
+        event: 'data-loss-suspected',
         replica: id,
         why,
       },

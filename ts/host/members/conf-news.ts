@@ -27,7 +27,7 @@ export class ConfNews {
     }
     if (number > this.#level) {
       const what = `feature level ${number} is in force: versions of eraft before ${since} are refused from now on`;
-      this.#logger.info(what, { replica });
+      this.#logger.info(what, { replica, featureLevel: number });
     }
     if (isNews) this.#members = described;
     this.#level = number;

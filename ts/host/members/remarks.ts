@@ -57,7 +57,7 @@ export class Remarks {
     this.#expelled =
       `replica ${this.#id} takes no part: ${why}. Its data folder was emptied or exchanged; ` +
       'put its own back, or have it join anew (--join)';
-    this.#logger.error(this.#expelled, { code: 'ERAFT_REPLICA_UNKNOWN', uid });
+    this.#logger.error(this.#expelled, { event: 'identity-mismatch', code: 'ERAFT_REPLICA_UNKNOWN', uid });
   }
 
   /** @param problem - why nobody can call; '' = they can */

@@ -285,7 +285,7 @@ export class Residents<W> {
     });
     hosted.group.node.mayCampaign(this.#o.takesPart());
     this.#residents.set(group, { hosted, members, start, askedAt: this.#o.clock.now() });
-    logger.info('a replica of another group is here', { replica: node, group });
+    logger.info('a replica of another group is here', { event: 'replica-added', replica: node, group });
     this.#o.onCome(hosted);
     const leader = this.#early.takeLeader(group);
     if (leader !== 0) this.#o.words.tell(leader, { what: 'here', group });
