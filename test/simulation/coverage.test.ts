@@ -1,35 +1,58 @@
 // What a run must be able to bring about: each of these was once asked for and silently did not happen.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { RunEvent } from './faults/stage.js';
 import { drawOptions, override } from './options.js';
 import { runSeed } from './run-seed.js';
 import { Simulation } from './simulation.js';
 
-/** Runs a seed with these options and returns its log. */
-async function logOf(seed: number, ...settings: readonly string[]): Promise<string> {
+interface Run {
+  readonly log: string;
+  readonly events: readonly RunEvent[];
+}
+
+/** Runs a seed with these options. Each error code in a line of its log becomes an `error` event. */
+async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
+  const events: RunEvent[] = [];
   const result = await runSeed(override(drawOptions(seed), ['placeEveryMs=0', ...settings]), {
-    write: (line) => lines.push(line),
+    write: (line) => {
+      lines.push(line);
+      for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
+    },
+    onEvent: (event) => events.push(event),
   });
   assert.equal(result.finding, null, `${result.finding}\n${result.details}\n${result.replay}`);
-  return lines.join('\n');
+  return { log: lines.join('\n'), events };
+}
+
+const matches = (actual: RunEvent, expected: RunEvent): boolean =>
+  Object.entries(expected).every(([field, value]) => actual[field] === value);
+
+/** Asserts that events with the fields of `sequence` happened in this order, with any others between them. */
+function assertHappened(events: readonly RunEvent[], ...sequence: readonly RunEvent[]): void {
+  let previous = -1;
+  for (const expected of sequence) {
+    previous = events.findIndex((actual, i) => i > previous && matches(actual, expected));
+    assert.notEqual(previous, -1, `missing: ${JSON.stringify(expected)}`);
+  }
 }
 
 test('more clients than sessions: some expire, and their clients are told', async () => {
-  const log = await logOf(9, 'sessionsMax=3', 'clients=5', 'faults=crash,cut,client-reset', 'faultEveryMs=200');
-  assert.ok(/ERAFT_SESSION_EXPIRED/.test(log));
+  const { events } = await run(9, 'sessionsMax=3', 'clients=5', 'faults=crash,cut,client-reset', 'faultEveryMs=200');
+  assertHappened(events, { event: 'error', code: 'ERAFT_SESSION_EXPIRED' });
 });
 
 test('whoever guesses the id of a session gets no place in it', async () => {
-  const log = await logOf(3, 'replicas=1', 'faults=guess', 'faultEveryMs=50', 'safetyMs=5000');
-  assert.ok((log.match(/a stranger writes into session/g) ?? []).length > 10);
+  const { events } = await run(3, 'replicas=1', 'faults=guess', 'faultEveryMs=50', 'safetyMs=5000');
+  assert.ok(events.filter((each) => matches(each, { event: 'fault', name: 'guess' })).length > 10);
 });
 
 test('a log that rots is repaired by the others, and an emptied disk takes no part any more', async () => {
   const settings = ['replicas=5', 'faults=bit-rot,emptied-disk', 'faultEveryMs=300', 'safetyMs=12000'];
-  const log = await logOf(2, ...settings);
-  assert.ok(/fault bit-rot.*the log is repaired/s.test(log));
-  assert.ok(/fault emptied-disk.*takes no part/s.test(log));
+  const { events } = await run(2, ...settings);
+  assertHappened(events, { event: 'fault', name: 'bit-rot' }, { event: 'log-repaired' });
+  assertHappened(events, { event: 'disk-emptied' }, { event: 'identity-mismatch' });
 });
 
 test('what a rotten log is given back counts: everybody is sound again, and holds the same', async () => {
@@ -50,40 +73,39 @@ test('what a rotten log is given back counts: everybody is sound again, and hold
 
 test('an older copy of a folder is noticed, and given everything back', async () => {
   const settings = ['replicas=3', 'faults=old-folder', 'faultEveryMs=500', 'safetyMs=8000', 'anew=false'];
-  const log = await logOf(1, ...settings);
-  assert.ok(/is replaced by an older copy.*may have forgotten.*the log is repaired/s.test(log));
+  const { events } = await run(1, ...settings);
+  assertHappened(events, { event: 'old-copy-restored' }, { event: 'data-loss-suspected' }, { event: 'log-repaired' });
 });
 
 test('a disk is emptied while there are shards: another node takes its place, and only shards that it had alone are lost', async () => {
   const settings = ['replicas=5', 'faults=emptied-disk', 'faultEveryMs=300', 'safetyMs=10000', 'anew=false'];
-  const logs = [13, 16].map((seed) => logOf(seed, ...settings, 'changeEveryMs=0', 'placeEveryMs=500'));
-  const log = (await Promise.all(logs)).join('\n');
-  assert.ok(/fault emptied-disk: the disk of \d+ is another one, and empty$/m.test(log));
-  assert.ok(/fault emptied-disk: .*; shards [\d,]+ are lost/.test(log));
-  assert.ok(/\{"what":"replace","id":\d+,"by":\d+\}: members/.test(log));
+  const runs = [13, 16].map((seed) => run(seed, ...settings, 'changeEveryMs=0', 'placeEveryMs=500'));
+  const events = (await Promise.all(runs)).flatMap((each) => each.events);
+  assertHappened(events, { event: 'disk-emptied', lostShards: 0 });
+  assert.ok(events.some(({ event, lostShards }) => event === 'disk-emptied' && lostShards !== 0));
+  assertHappened(events, { event: 'membership-changed', what: 'replace' });
 });
 
 test('a cluster with shards is made anew, and its successor is split, too', async () => {
   const settings = ['replicas=3', 'faults=crash', 'safetyMs=5000', 'anew=true', 'changeEveryMs=0', 'placeEveryMs=500'];
-  const log = await logOf(1, ...settings);
-  const [before = '', after = ''] = log.split('the cluster is made anew');
-  for (const part of [before, after]) assert.ok(/a replica of another group is here/.test(part));
-  assert.ok(/ERAFT_WRONG_CLUSTER/.test(after));
+  const { events } = await run(1, ...settings);
+  assertHappened(events, { event: 'replica-added' }, { event: 'cluster-recreated' }, { event: 'replica-added' });
+  assertHappened(events, { event: 'cluster-recreated' }, { event: 'error', code: 'ERAFT_WRONG_CLUSTER' });
 });
 
 test('shards split by themselves under faults, and alike in each run', async () => {
   const settings = ['replicas=3', 'faults=crash,cut', 'safetyMs=6000', 'anew=false', 'keys=10', 'valueBytes=100'];
-  const run = () => logOf(1, ...settings, 'changeEveryMs=0', 'placeEveryMs=5000', 'splitSize=300', 'splitLoad=10');
-  const log = await run();
-  assert.ok(/a split has made a shard.*size/.test(log));
-  assert.ok(log === (await run()));
+  const runOnce = () => run(1, ...settings, 'changeEveryMs=0', 'placeEveryMs=5000', 'splitSize=300', 'splitLoad=10');
+  const { log, events } = await runOnce();
+  assertHappened(events, { event: 'shard-split', by: 'size' });
+  assert.ok(log === (await runOnce()).log);
 });
 
 test('a store that refuses writes, or a flush, ends its replica, which comes back', async () => {
   const settings = ['replicas=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
-  const log = await logOf(2, ...settings);
-  assert.ok(/the store of group 1 cannot be written/.test(log));
-  assert.ok(/the store cannot be flushed/.test(log));
+  const { events } = await run(2, ...settings);
+  assertHappened(events, { event: 'replica-failed', operation: 'store-write' });
+  assertHappened(events, { event: 'replica-failed', operation: 'store-flush' });
 });
 
 test('a full disk is felt by a replica, and passes', async () => {

@@ -1,7 +1,10 @@
 // What a disk must, and may, hold after a crash.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../support/golden.js';
 import { DiskImage, type Hard, type Head, type Recovered } from './disk-image.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const head = (index: number, term: number): Head => ({
   index,
@@ -38,16 +41,19 @@ test('everything confirmed, or that and some of what was written behind it, in o
 });
 
 test('a lost entry, a lost vote and a log that never was are told', () => {
-  const illegal: [number[], Hard, RegExp][] = [
-    [[1], hard(1, 2), /1\/2 was durable, and 1\/1 is its last entry/],
-    [[], hard(1, 2), /and 0\/0 is its last entry/],
-    [[1, 1], hard(1, 0), /a vote for 2 in term 1 was durable, and there is one for 0 in term 1/],
-    [[1, 1], hard(0, 0), /a vote for 2/],
-    [[1, 1, 2], hard(2, 3), /entry 2 is of term 1, and 2 was written/],
-    [[2, 2, 2], hard(2, 3), /entry 1 is of term 2, and 1 was written/],
+  const illegal: [number[], Hard, string][] = [
+    [[1], hard(1, 2), 'last entry lost'],
+    [[], hard(1, 2), 'all entries lost'],
+    [[1, 1], hard(1, 0), 'vote lost'],
+    [[1, 1], hard(0, 0), 'term lost'],
+    [[1, 1, 2], hard(2, 3), 'second entry of another term'],
+    [[2, 2, 2], hard(2, 3), 'first entry of another term'],
   ];
-  for (const [entries, vote, what] of illegal)
-    assert.match(image().restart(found(entries, vote)), what, entries.join());
+  for (const [entries, vote, label] of illegal) {
+    const finding = image().restart(found(entries, vote));
+    assert.notEqual(finding, '', label);
+    assertGolden(label, finding);
+  }
 });
 
 test('votes may be durable before the records that were submitted with them', () => {
@@ -55,7 +61,7 @@ test('votes may be durable before the records that were submitted with them', ()
   disk.confirm(1, 2);
   assert.deepEqual([disk.durableHard.term, disk.durableHard.vote, disk.durable.length], [2, 3, 2]);
   assert.equal(disk.restart(found([1, 1], hard(2, 3))), '');
-  assert.match(image().restart(found([1, 1], hard(3, 1))), /there is one for 1 in term 3/);
+  assertGolden('vote that was never cast', image().restart(found([1, 1], hard(3, 1))));
 });
 
 test('a log that is cut short may end with what was replaced behind the cut', () => {

@@ -146,3 +146,23 @@ export abstract class Disk {
     for (let disk = 0; disk < this.#disks; disk++) forgetMemory(this.#memoryOf(disk));
   }
 }
+
+/** Where `rotMemory` has flipped bits. */
+export interface Rot {
+  /** The sequence number of the damaged frame. */
+  readonly frame: number;
+  /** The index of the last entry in that frame; undefined if the frame holds no entries. */
+  readonly lastIndex: number | undefined;
+}
+
+/**
+ * Parses the result of `rotMemory`; undefined if it damaged nothing. Only the numbers after the file name are read: the
+ * frame, and for a frame with entries the first index, the last index and the group.
+ */
+export function parseRot(description: string): Rot | undefined {
+  if (description === '') return undefined;
+  const numbers = description.split('.log')[1]?.match(/\d+/g)?.map(Number) ?? [];
+  if (numbers.length !== 1 && numbers.length !== 4)
+    throw new Error(`cannot parse the result of rotMemory: ${description}`);
+  return { frame: numbers[0] ?? 0, lastIndex: numbers.at(2) };
+}

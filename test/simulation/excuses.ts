@@ -8,9 +8,19 @@ export type Trouble = DiskFault | 'store';
 
 /** What an opening may end with when the disk was told to fail. */
 const PASSING: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
-/** A replica says what could not be done; only this is of the store. */
-const OF_STORE = /the store .*cannot be (written|flushed)/;
-const OF_BOTH = /could not be (installed|removed from here)/;
+
+/** `snapshot` stands for installing a snapshot or removing a replica, which use both the store and files. */
+export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
+
+/**
+ * Classifies a failure of the storage. The native engine reports all of them as ERAFT_FAILED, so only the text tells
+ * them apart. coverage.test.ts fails if the patterns for the store no longer match.
+ */
+export function failedOperation({ message }: Error): FailedOperation {
+  if (/the store .*cannot be written/.test(message)) return 'store-write';
+  if (/the store .*cannot be flushed/.test(message)) return 'store-flush';
+  return /could not be (installed|removed from here)/.test(message) ? 'snapshot' : 'other';
+}
 
 export class Excuses {
   readonly #troubles = new Map<Replica, Set<Trouble>>();
@@ -39,7 +49,8 @@ export class Excuses {
     if (failed.code !== 'ERAFT_FAILED') return `${failed.code}: ${failed.message}`;
     const store = troubles?.has('store') === true;
     const files = replica.limited || (troubles?.size ?? 0) > Number(store);
-    const excused = OF_STORE.test(failed.message) ? store : files || (store && OF_BOTH.test(failed.message));
+    const operation = failedOperation(failed);
+    const excused = { 'store-write': store, 'store-flush': store, snapshot: store || files, other: files }[operation];
     return excused ? '' : `${failed.message}, and its disk was told: ${[...(troubles ?? [])].join(', ')}`;
   }
 

@@ -20,7 +20,7 @@ import {
   type StorageTuning,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { Disk } from './disk.js';
+import { Disk, parseRot } from './disk.js';
 import { Holdings, type HoldingsWatch } from './holdings.js';
 import { WatchedStorage } from './watched-storage.js';
 
@@ -49,7 +49,7 @@ export interface ReplicaWatch extends HoldingsWatch {
   records?(slab: Uint8Array, start: number, end: number): void;
   /** Its process is about to end in good order, and has answered whom it could. */
   stopping?(replica: Replica): void;
-  log?(replica: Replica, line: string): void;
+  log?(replica: Replica, line: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
 const LINES_KEPT = 200;
@@ -242,7 +242,7 @@ export class Replica extends Disk {
 
   /** Does it go on as if nothing was wrong, without entries that have rotted? It may hold files that it had given up before. */
   get overlooksRot(): boolean {
-    const last = Number(/entries \d+ to (\d+)/.exec(this.rotten)?.[1] ?? 0);
+    const last = parseRot(this.rotten)?.lastIndex ?? 0;
     return last > (this.storage?.log.compacted(DEFAULT_GROUP) ?? last);
   }
 
@@ -256,12 +256,14 @@ export class Replica extends Disk {
   }
 
   #logger(): Logger {
-    const line = (level: string) => (message: string, fields?: object) => {
-      const told = `${this.#in.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields ?? {}, withMessages)}`;
-      this.log.push(told);
-      if (this.log.length > LINES_KEPT) this.log.shift();
-      this.#in.watch.log?.(this, told);
-    };
+    const line =
+      (level: string) =>
+      (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
+        const told = `${this.#in.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, withMessages)}`;
+        this.log.push(told);
+        if (this.log.length > LINES_KEPT) this.log.shift();
+        this.#in.watch.log?.(this, told, fields);
+      };
     return { debug: line('debug'), info: line('info'), warn: line('warn'), error: line('error') };
   }
 }

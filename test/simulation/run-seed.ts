@@ -1,4 +1,5 @@
 // One run from beginning to verdict, and what is told of it.
+import type { RunEvent } from './faults/stage.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, type RunOptions, settingsOf } from './options.js';
@@ -31,6 +32,7 @@ export interface RunHow {
   readonly write?: ((line: string) => void) | null;
   /** Takes the lines of the history. */
   readonly onHistory?: ((line: string) => void) | null;
+  readonly onEvent?: (event: RunEvent) => void;
 }
 
 /** Never rejects: what goes wrong is a finding. */
@@ -38,6 +40,7 @@ export async function runSeed(options: RunOptions, how: RunHow = {}): Promise<Re
   const started = performance.now();
   const before = process.cpuUsage();
   const simulation = new Simulation(options, how.write ?? null, how.onHistory ?? undefined);
+  simulation.onEvent = how.onEvent;
   const onRejection = (error: unknown): void => simulation.watch.fail('UnhandledRejection', textOf(error));
   process.on('unhandledRejection', onRejection);
   try {

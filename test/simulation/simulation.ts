@@ -23,10 +23,10 @@ import { Atlas } from './atlas.js';
 import { Callers } from './callers.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
-import type { Trouble } from './excuses.js';
+import { failedOperation, type Trouble } from './excuses.js';
 import { Fates } from './fates.js';
 import { FAULT } from './faults/index.js';
-import type { Stage } from './faults/stage.js';
+import type { RunEvent, Stage } from './faults/stage.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
 import { Caretaker } from './members/caretaker.js';
 import { Operator, type OperatorOptions } from './members/operator.js';
@@ -79,6 +79,7 @@ export class Simulation implements Stage {
   readonly clients: ClientNetwork;
   readonly callers: Callers;
   readonly trace: Trace;
+  onEvent: ((event: RunEvent) => void) | undefined;
   // Of the cluster that there is now.
   atlas: Atlas;
   history: HistoryRecorder;
@@ -123,7 +124,10 @@ export class Simulation implements Stage {
         submitted: (holding, submission) => this.watch.submitted(holding, submission),
         started: (holding, recovered) => this.watch.started(holding, recovered),
         stopping: (replica) => this.clients.stopping(replica),
-        log: (replica, line) => this.trace.line(`replica ${replica.id}: ${line}`),
+        log: (replica, line, fields) => {
+          this.trace.line(`replica ${replica.id}: ${line}`);
+          if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
+        },
       },
     });
     const { time } = this.cluster;
@@ -315,6 +319,7 @@ export class Simulation implements Stage {
     this.#endChapter();
     this.watch.check();
     this.trace.note('the cluster is made anew');
+    this.report({ event: 'cluster-recreated' });
     await this.cluster.renew();
     this.history = new HistoryRecorder();
     this.watch = new Watch();
@@ -349,7 +354,9 @@ export class Simulation implements Stage {
     if (!replica.hasBeenMember && host?.membership.standing === 'member') replica.hasBeenMember = true;
     if (raft?.role === 'leader') this.#leaders.add(raft.term);
     if (replica.noteRepair()) this.atlas.regain(replica);
-    if (replica.failed !== null && replica.node !== null) this.#processes.failed(replica);
+    if (replica.failed === null || replica.node === null) return;
+    this.report({ event: 'replica-failed', operation: failedOperation(replica.failed) });
+    this.#processes.failed(replica);
   }
 
   // ---- Stage
@@ -375,6 +382,10 @@ export class Simulation implements Stage {
     this.#processes.excuses.add(replica, trouble);
   }
 
+  report(event: RunEvent): void {
+    this.onEvent?.(event);
+  }
+
   #nextFault(): void {
     this.later(this.chance.exponential(this.options.faultEveryMs), () => {
       if (this.#mended) return;
@@ -384,6 +395,7 @@ export class Simulation implements Stage {
         this.#faults++;
         if (name === 'jump') this.#services.jumps++;
         this.trace.note(`fault ${name}: ${done}`);
+        this.report({ event: 'fault', name });
       }
       this.#nextFault();
     });

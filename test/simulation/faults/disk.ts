@@ -95,6 +95,7 @@ export const emptiedDisk: Fault = (stage) => {
   const shards = atlas.empty(victim);
   stage.fell(victim, 'power', span(stage));
   victim.wipe();
+  stage.report({ event: 'disk-emptied', lostShards: shards.length });
   return `the disk of ${victim.id} is another one, and empty${shards.length === 0 ? '' : `; shards ${shards} are lost`}`;
 };
 
@@ -116,5 +117,6 @@ export const oldFolder: Fault = (stage) => {
   }
   atlas.lose(old);
   stage.task(async () => old.putBack());
+  stage.report({ event: 'old-copy-restored' });
   return `the folder of ${old.id} is replaced by an older copy`;
 };

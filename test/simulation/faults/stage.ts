@@ -7,6 +7,13 @@ import type { Trouble } from '../excuses.js';
 import type { RunOptions } from '../options.js';
 import type { Replica } from '../replica.js';
 
+/** Something that happened in a run, for tests that check what a run covers. */
+export interface RunEvent {
+  /** A stable name: one of the simulator's, or the `event` field of a log line. */
+  readonly event: string;
+  readonly [field: string]: unknown;
+}
+
 /** What faults play on. */
 export interface Stage {
   readonly options: RunOptions;
@@ -26,6 +33,8 @@ export interface Stage {
   fell(replica: Replica, how: 'power' | 'process', ms: number): void;
   /** From now on this replica may fail by itself, or fail to open: its disk was told to. */
   expectFailure(replica: Replica, trouble: Trouble): void;
+  /** Passes the event to the test that observes this run, if there is one. */
+  report(event: RunEvent): void;
 }
 
 /** Begins, and sees to its own end. Returns what it did; null: there was nothing to do it to. */

@@ -75,6 +75,7 @@ export class Caretaker {
     const done = (became: string): void => {
       this.#isAsking = false;
       note(`${JSON.stringify(wish)}: ${became}`);
+      if (became === 'members') stage.report({ event: 'membership-changed', what: wish.what });
     };
     ask(
       stage,

@@ -137,6 +137,7 @@ export class Operator {
       this.#underWay--;
       const became = answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no answer');
       this.#o.note(`${JSON.stringify(wish)}: ${became}`);
+      if (answer?.kind === 'members') this.#o.stage.report({ event: 'membership-changed', what: wish.what });
     });
   }
 }

@@ -45,17 +45,18 @@ export function holdApply(sim: Simulation, at: number, id: number): () => void {
 }
 
 export async function place(sim: Simulation, to: number, request: PlacementRequest): Promise<Configuration> {
-  let answer: Configuration | string | null = null;
+  let answer = null as Configuration | Error | null;
   const requester: Requester = {
     alive: true,
     reply: (frame) => {
       if (frame[0] === FRAME.configuration) answer = decodeConfiguration(frameBody(frame.slice()));
-      else if (frame[0] === FRAME.error) answer = decodeError(frameBody(frame)).message;
+      else if (frame[0] === FRAME.error) answer = decodeError(frameBody(frame));
     },
   };
   sim.node(to).service.handle(encodePlacementRequest(request), requester);
   await until(sim, () => answer !== null, `an answer to ${request.what}`);
-  assert.ok(answer !== null && typeof answer !== 'string', `${answer}`);
+  if (answer instanceof Error) throw answer;
+  assert.ok(answer !== null);
   return answer;
 }
 
