@@ -116,6 +116,6 @@ storesTest('a long call that is disconnected leaves no store open', async (open)
     return open();
   });
   const call = adapter.getMany(Array(1_000).fill('k'));
-  await Promise.all([assert.rejects(call, /is closed/), adapter.disconnect()]);
+  await Promise.all([assert.rejects(call, { code: 'ERAFT_CLOSED' }), adapter.disconnect()]);
   assert.equal(opened, 1);
 });

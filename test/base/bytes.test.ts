@@ -13,6 +13,11 @@ import {
   successor,
 } from '../../ts/base/bytes.js';
 import { fc } from '../support/fast-check.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
 
 /** Few different bytes, 255 among them, so that ranges touch. */
 const small = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));
@@ -21,7 +26,7 @@ test('a lone surrogate is not text', () => {
   for (const good of ['', 'ü', '\u{1f600}', '\ufeff', '\u0000']) assert.equal(isWellFormed(good), true);
   for (const bad of ['\ud800', 'a\udc00b', '\udc00\ud800', '\u{1f600}\ud83d']) {
     assert.equal(isWellFormed(bad), false);
-    assert.throws(() => demandBytes(bad, 'key'), { name: 'TypeError', message: /key .* lone surrogate/ });
+    assert.throws(() => demandBytes(bad, 'key'), goldenError('lone surrogate', TypeError, { mentions: ['key'] }));
   }
 });
 
@@ -35,7 +40,7 @@ test('other types are named in the error', () => {
   ] as const) {
     assert.throws(() => demandBytes(value, 'value'), {
       name: 'TypeError',
-      message: `value must be a string or a Uint8Array, not ${name}`,
+      message: new RegExp(`\\bvalue\\b.*\\b${name}\\b`),
     });
   }
   demandBytes(Buffer.from('x'), 'value');

@@ -89,7 +89,7 @@ test('load: fills every key, keeps so many in flight, and refuses a value that i
   await gets.run(1, 0.001);
   assert.ok(gets.latencies.total > 0);
   held.clear();
-  await assert.rejects(gets.run(1, 0.001), /a value of undefined bytes, not 7/);
+  await assert.rejects(gets.run(1, 0.001), /\bundefined\b.*\b7\b/);
 });
 
 test('rows: works by sizes by callers; a hot key has one caller', () => {

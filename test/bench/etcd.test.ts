@@ -7,6 +7,9 @@ import { main } from '../../bench/etcd/main.js';
 import { etcdRow, renderIdle, renderRows } from '../../bench/etcd/table.js';
 import { type Row, rowsOf, WORKS } from '../../bench/etcd/works.js';
 import { BenchError, UsageError } from '../../bench/lib/errors.js';
+import { goldenFile } from '../support/golden.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const OUTPUT = `bench with linearizable range
 
@@ -86,13 +89,12 @@ test('on the fallback server, a row compares it with uWebSockets.js, too', () =>
   const row = etcdRow(ROW, { eraft: measured(90_000), eraftOnUws: measured(120_000), etcd: measured(15_000) });
   assert.equal(row.ratiosToUws?.opsPerSecond, 0.75);
   const text = renderRows([row], 'ws');
-  for (const name of ['eraft on ws', 'eraft on uws', 'ws / uws', 'eraft / etcd'])
-    assert.ok(text.includes(name), `${name} in\n${text}`);
+  assertGolden('row with both servers', text);
 });
 
 test('idle processes: megabytes of each, processor share of all', () => {
   const text = renderIdle({ eraft: { rssBytes: [81_420_288, 77_651_968], cpuShare: 0.044 } });
-  assert.match(text, /eraft: 81, 78 MB, 4\.4 % of a core for all/);
+  assertGolden('idle processes', text);
 });
 
 test('a call of gRPC: header, then fields by number, long ones with a length of several bytes', () => {

@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Hostile, type Measured, main, verdictOf } from '../../bench/hostile/main.js';
+import { goldenFile } from '../support/golden.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const CALM: Measured = { perSecond: 10_000, p50Ms: 0.2, p99Ms: 2, maxMs: 9, errors: 0 };
 const GOOD: Hostile = {
@@ -15,10 +18,16 @@ test('each goal is judged by itself', () => {
   const missed = (found: Partial<Hostile>): unknown[] =>
     verdictOf({ ...GOOD, ...found }).flatMap((goal) => (goal.at(-1) === 'missed' ? [goal[0]] : []));
   assert.deepEqual(missed({}), []);
-  assert.deepEqual(missed({ disturbed: { ...CALM, p99Ms: 41 } }), ['p99 of small gets']);
-  assert.deepEqual(missed({ memoryMib: [400, 601, 300] }), ['memory of a replica, MiB']);
-  assert.deepEqual(missed({ memoryMib: [400, 300] }), ['replicas that ended']);
-  assert.deepEqual(missed({ leadersLost: 1 }), ['leaders lost']);
+  const failures: Record<string, Partial<Hostile>> = {
+    'slow gets': { disturbed: { ...CALM, p99Ms: 41 } },
+    'too much memory': { memoryMib: [400, 601, 300] },
+    'a replica ended': { memoryMib: [400, 300] },
+    'a leader was lost': { leadersLost: 1 },
+  };
+  for (const [label, found] of Object.entries(failures)) {
+    assert.equal(missed(found).length, 1, label);
+    assertGolden(label, missed(found).join());
+  }
 });
 
 test('a wrong command line is refused before anything is started', async (t) => {

@@ -1,12 +1,17 @@
 // The micro benches, as far as they are arithmetic: percentiles, samples, what the log's bench prints.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { BenchError } from '../../bench/lib/errors.js';
 import { frames } from '../../bench/micro/frame-subject.js';
 import { logRow, parseAppends } from '../../bench/micro/log-append.js';
 import { measureWork } from '../../bench/micro/measure.js';
 import { raft } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
 import { withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('percentile: the nearest rank', () => {
   const hundred = Array.from({ length: 100 }, (_, i) => i + 1);
@@ -95,8 +100,8 @@ test('the log and the bare loop are compared by their medians', () => {
 });
 
 test('what the log bench should not print is refused', () => {
-  assert.throws(() => parseAppends('no such disk\n'), /printed "no such disk"/);
-  assert.throws(() => parseAppends(line('bare', 0, 1)), /printed/);
+  assert.throws(() => parseAppends('no such disk\n'), /"no such disk"/);
+  assert.throws(() => parseAppends(line('bare', 0, 1)), goldenError('row without appends', BenchError));
   assert.throws(() => logRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
 });
 

@@ -5,12 +5,18 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { UsageError } from '../../bench/lib/errors.js';
 import { main, planOf, seriesOf } from '../../bench/soak/main.js';
 import { theilSen } from '../../bench/soak/slope.js';
 import type { Period } from '../../bench/soak/soak.js';
 import { amountOf, judge, overall, type SeriesVerdict } from '../../bench/soak/verdict.js';
 import { diskBytesOf, Watch } from '../../bench/soak/watch.js';
 import { seededRandom } from '../../ts/base/random.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 const MIB = 1024 * 1024;
 
@@ -92,14 +98,15 @@ test('only warm periods are judged', () => {
   });
   const found = seriesOf([period(1, false), period(2, true), period(3, true)]);
   assert.deepEqual(
-    found.map(({ name, values }) => [name, values]),
+    found.map(({ values }) => values),
     [
-      ['RSS, replica 1', [2, 3]],
-      ['RSS, load', [20, 30]],
-      ['disk, all folders', [200, 300]],
-      ['p99', [2, 3]],
+      [2, 3],
+      [20, 30],
+      [200, 300],
+      [2, 3],
     ],
   );
+  assertGolden('names of the series', found.map(({ name }) => name).join('\n'));
 });
 
 test('disk is what is allocated, in every folder below', () => {
@@ -124,7 +131,7 @@ test('disk is what is allocated, in every folder below', () => {
 test('a process that is gone is told by its name', () => {
   const watch = new Watch({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
   watch.stop();
-  assert.throws(() => watch.take(), /replica 2 \(process 4194305\) has ended/);
+  assert.throws(() => watch.take(), /replica 2\b.*\b4194305\b/);
 });
 
 const OPTIONS = {
@@ -136,8 +143,14 @@ test('a quarter is warm-up, unless it is told otherwise', () => {
   assert.equal(planOf(OPTIONS).warmupPeriods, 5);
   assert.equal(planOf({ ...OPTIONS, minutes: 2, period: 10 }).warmupPeriods, 3);
   assert.equal(planOf({ ...OPTIONS, warmup: 0 }).warmupPeriods, 0);
-  assert.throws(() => planOf({ ...OPTIONS, warmup: 20 }), /leaves none of 20/);
-  assert.throws(() => planOf({ ...OPTIONS, minutes: 1, period: 600 }), /longer than --minutes/);
+  assert.throws(
+    () => planOf({ ...OPTIONS, warmup: 20 }),
+    goldenError('warm-up too long', UsageError, { mentions: [20] }),
+  );
+  assert.throws(
+    () => planOf({ ...OPTIONS, minutes: 1, period: 600 }),
+    goldenError('period too long', UsageError, { mentions: ['--minutes'] }),
+  );
 });
 
 test('a wrong command line ends with 2', async () => {

@@ -17,5 +17,5 @@ test('every figure comes out', () =>
       ['throughput', 'latency', 'getMany', 'getMany', 'cut'],
     );
     for (const { what, value } of rows) assert.ok(value > 0, `${what}: ${value}`);
-    assert.match(lines.join(), /10 accounts.*\d×/);
+    assert.match(lines.join(), /\b10\b.*\d×/);
   }));

@@ -9,8 +9,12 @@ import { Client } from '../../ts/client/client.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
 import { Model } from '../support/client/model.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, maskNumbers } from '../support/message-assertions.js';
 import { CLUSTER, FakeReplica, welcomeOf } from './fake-replica.js';
 import { connect, open, replica } from './over-sockets.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 test('it says hello and works', async () => {
   const server = await replica();
@@ -94,7 +98,7 @@ test('once it knows its cluster, no other will do', async () => {
   for (const value of ['2', '3']) {
     await assert.rejects(client.put('k', value), (error: EraftError) => {
       assert.deepEqual([error.code, error.outcome], ['ERAFT_WRONG_CLUSTER', 'not-applied']);
-      assert.match(error.message, /made anew or restored. Connect again/);
+      assertGolden('the cluster was replaced', maskNumbers(error.message));
       return true;
     });
   }
@@ -124,7 +128,7 @@ test('while one endpoint is of another cluster and the others are away, calls wa
   first.cut();
   await assert.rejects(client.put('k', '2', { timeoutMs: 300 }), (error: EraftError) => {
     assert.deepEqual([error.code, error.outcome], ['ERAFT_UNAVAILABLE', 'not-applied']);
-    assert.match(`${error.message} ${String(error.cause)}`, /belongs to another cluster: e/);
+    assertMentions(`${error.message} ${String(error.cause)}`, 'e'.repeat(32));
     return true;
   });
 });
@@ -228,7 +232,9 @@ test('when no replica is reached, the error says why of each', async () => {
   const ports = ['127.0.0.1:1', '127.0.0.1:2'];
   await assert.rejects(Client.connect(ports, { timeoutMs: 500 }), ({ code, message }: EraftError) => {
     assert.equal(code, 'ERAFT_UNAVAILABLE');
-    for (const port of ports) assert.ok(message.includes(`${port}: nothing listens there (ECONNREFUSED)`), message);
+    assertMentions(message, ...ports);
+    const reasons = message.split(/127\.0\.0\.1:\d/).filter((part) => part.includes('ECONNREFUSED'));
+    assert.ok(reasons.length >= ports.length, message);
     return true;
   });
 });

@@ -1,6 +1,8 @@
 // The reader of WebSocket messages: any cut of the stream gives the same messages, and nothing that is none.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { MessageReader, OPCODE, WebSocketViolation } from '../../ts/client/network/message-reader.js';
 import { fc } from '../support/fast-check.js';
 
@@ -146,13 +148,21 @@ test('the largest message, whole and divided', () => {
   );
 });
 
+/** Collects garbage first, so that the result does not depend on when V8 last did so. */
+function liveHeapBytes(): number {
+  setFlagsFromString('--expose-gc');
+  runInNewContext('gc')();
+  return process.memoryUsage().heapUsed;
+}
+
 test('parts without end take no memory', () => {
   const { told, reader } = listener();
   feed(reader, part(1));
   const empty = Buffer.concat(Array.from({ length: 1_000 }, () => rest(0, false)));
-  const before = process.memoryUsage().heapUsed;
+  const before = liveHeapBytes();
   for (let i = 0; i < 1_000; i++) feed(reader, empty);
-  assert.ok(process.memoryUsage().heapUsed - before < 32 * 1024 * 1024);
+  // Keeping as little as one pointer for each of the million parts would take 8 MB.
+  assert.ok(liveHeapBytes() - before < 4 * 1024 * 1024);
   feed(reader, rest(1));
   assert.deepEqual(told, [['binary', Buffer.alloc(2)]]);
 });

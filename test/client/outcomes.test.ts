@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { watch } from './fake-link.js';
 import { ready, told } from './outcome.js';
 
@@ -204,7 +205,7 @@ test('results that are no longer stored: puts know theirs from the revision, oth
   await clock.settle();
   assert.deepEqual(put.value, { revision: 40 });
   assert.deepEqual(told(increment), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
-  assert.match(String(increment.error), /revision 41/);
+  assertMentions(String(increment.error), 41);
 });
 
 test('a request that the cluster refuses for good rejects its own turn, and the next turns go on', async () => {

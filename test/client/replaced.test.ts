@@ -7,7 +7,11 @@ import { Client } from '../../ts/client/client.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import { encodeWelcome } from '../../ts/proto/control-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, maskNumbers } from '../support/message-assertions.js';
 import { CLUSTER, welcomeOf } from './fake-replica.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const NOTHING = (): void => undefined;
 type There = 'ours' | 'other' | 'refuses' | 'silent';
@@ -52,7 +56,8 @@ for (const away of ['refuses', 'silent'] as const) {
     const { client, errors, be } = await watching();
     await be(['other', away], 30_000);
     assert.equal(errors[0]?.code, 'ERAFT_WRONG_CLUSTER');
-    assert.match(errors[0].message, /replica:1 belongs to another cluster.*connect again/);
+    assertMentions(errors[0].message, 'replica:1');
+    assertGolden(`watch ends; the other endpoint: ${away}`, maskNumbers(errors[0].message));
     await be(['other', 'ours'], 10_000);
     assert.equal(client.state, 'connected', 'its cluster was only away');
   });

@@ -6,6 +6,7 @@ import type { ScanOptions } from '../../ts/client/key-value.js';
 import { decodeBatchHead } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { watch } from './fake-link.js';
 import { told } from './outcome.js';
 import { collected, groupsAsked, type Sharded, settled, sharded } from './sharded.js';
@@ -142,7 +143,7 @@ test('a deletion that ends half-way says that it may have happened', async () =>
   };
   const refused = await settled(b, b.kv.deleteRange({ gte: 'b' }));
   assert.deepEqual(told(refused), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
-  assert.match(String(refused.error), /in part, 3 keys.*too many/);
+  assertMentions(String(refused.error), 3, 'too many');
   const nothing = await settled(b, b.kv.deleteRange({ gte: 'b' }));
   assert.deepEqual(told(nothing), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had nothing left');
   b.link.fate = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'answer');

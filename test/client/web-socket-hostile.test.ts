@@ -2,30 +2,33 @@
 import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
+import { goldenFile } from '../support/golden.js';
 import { acceptOf, closeAll, closeLater, dial, dialOpen, rawServer, until, upgrade } from './web-sockets.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 afterEach(closeAll);
 
-const REFUSALS: readonly [name: string, answer: (request: string) => string, why: RegExp][] = [
-  ['another status', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n', /HTTP status 404/],
-  ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n', /HTTP status 302/],
-  ['no HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n', /does not speak HTTP/],
-  ['an older HTTP', (request) => upgrade(request).replace('1.1', '1.0'), /does not speak HTTP/],
-  ['no end', () => `HTTP/1.1 101 Switching Protocols\r\n${'x: y\r\n'.repeat(4_000)}`, /does not speak HTTP/],
-  ['no upgrade', (request) => upgrade(request).replace('Upgrade: websocket\r\n', ''), /does not upgrade/],
-  ['another upgrade', (request) => upgrade(request).replace(': websocket', ': h2c'), /does not upgrade/],
-  ['no connection', (request) => upgrade(request).replace('Connection: Upgrade\r\n', ''), /does not upgrade/],
-  ['the key of another', () => upgrade('Sec-WebSocket-Key: AAAA'), /Sec-WebSocket-Accept is wrong/],
-  ['compression', (request) => upgrade(request, 'Sec-WebSocket-Extensions: permessage-deflate\r\n'), /not offered/],
-  ['a subprotocol', (request) => upgrade(request, 'Sec-WebSocket-Protocol: chat\r\n'), /not offered/],
+const REFUSALS: readonly [name: string, answer: (request: string) => string][] = [
+  ['another status', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
+  ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n'],
+  ['no HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n'],
+  ['an older HTTP', (request) => upgrade(request).replace('1.1', '1.0')],
+  ['no end', () => `HTTP/1.1 101 Switching Protocols\r\n${'x: y\r\n'.repeat(4_000)}`],
+  ['no upgrade', (request) => upgrade(request).replace('Upgrade: websocket\r\n', '')],
+  ['another upgrade', (request) => upgrade(request).replace(': websocket', ': h2c')],
+  ['no connection', (request) => upgrade(request).replace('Connection: Upgrade\r\n', '')],
+  ['the key of another', () => upgrade('Sec-WebSocket-Key: AAAA')],
+  ['compression', (request) => upgrade(request, 'Sec-WebSocket-Extensions: permessage-deflate\r\n')],
+  ['a subprotocol', (request) => upgrade(request, 'Sec-WebSocket-Protocol: chat\r\n')],
 ];
 
-for (const [name, answer, why] of REFUSALS) {
+for (const [name, answer] of REFUSALS) {
   test(`no WebSocket there: ${name}`, async () => {
     const raw = await rawServer((socket, request) => socket.write(answer(request)));
     const dialled = dial(raw.address);
     await until('the end', () => dialled.gone.length === 1);
-    assert.match(dialled.gone[0] ?? '', why);
+    assertGolden(`handshake: ${name}`, dialled.gone[0] ?? '');
     assert.equal(dialled.opened, false);
     dialled.client.terminate();
     await until('the client has left', () => raw.ended);
@@ -36,7 +39,7 @@ test('a client that finds no WebSocket says so', async () => {
   const raw = await rawServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
   await assert.rejects(Client.connect(raw.address, { timeoutMs: 200 }), {
     code: 'ERAFT_UNAVAILABLE',
-    message: /HTTP status 404/,
+    message: /\b404\b/,
   });
 });
 
@@ -60,16 +63,16 @@ test('an answer in pieces, with the first frame behind it', async () => {
   assert.deepEqual(messages, [{ bytes: Buffer.of(7, 8), binary: true }]);
 });
 
-const HOSTILE: readonly [name: string, bytes: Buffer, code: number, why: RegExp][] = [
-  ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002, /masked/],
-  ['sends more than may be', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009, /more than 4194304 bytes/],
-  ['compresses unasked', Buffer.of(0xc2, 1, 0), 1002, /reserved bits/],
-  ['sends a frame of unknown kind', Buffer.of(0x8f, 0), 1002, /opcode 15/],
-  ['continues nothing', Buffer.of(0x80, 0), 1002, /out of order/],
-  ['leaves with no code that there is', Buffer.of(0x88, 2, 0, 1), 1002, /valid code/],
+const HOSTILE: readonly [name: string, bytes: Buffer, code: number][] = [
+  ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002],
+  ['sends more than may be', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
+  ['compresses unasked', Buffer.of(0xc2, 1, 0), 1002],
+  ['sends a frame of unknown kind', Buffer.of(0x8f, 0), 1002],
+  ['continues nothing', Buffer.of(0x80, 0), 1002],
+  ['leaves with no code that there is', Buffer.of(0x88, 2, 0, 1), 1002],
 ];
 
-for (const [name, bytes, code, why] of HOSTILE) {
+for (const [name, bytes, code] of HOSTILE) {
   test(`a server that ${name} is told so, and left`, async () => {
     const raw = await rawServer((socket, request) => {
       socket.write(upgrade(request));
@@ -77,7 +80,7 @@ for (const [name, bytes, code, why] of HOSTILE) {
     });
     const { gone, messages } = dial(raw.address);
     await until('the end', () => gone.length === 1 && raw.ended);
-    assert.match(gone[0] ?? '', why);
+    assertGolden(`server ${name}`, gone[0] ?? '');
     assert.deepEqual(messages, [{ bytes: Buffer.of(9), binary: true }], 'what came before, and nothing after it');
     const last = raw.received.subarray(-8);
     assert.deepEqual(last, Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff), 'a masked close frame');
@@ -125,7 +128,8 @@ test('a server that hangs up without a word', async () => {
   const raw = await rawServer((socket, request) => socket.end(upgrade(request)));
   const { gone } = dial(raw.address);
   await until('the end', () => gone.length > 0);
-  assert.deepEqual(gone, ['the connection was closed']);
+  assert.equal(gone.length, 1);
+  assertGolden('server hangs up', gone[0] ?? '');
 });
 
 test('a server that never leaves is left all the same', async () => {

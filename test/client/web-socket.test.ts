@@ -5,6 +5,7 @@ import { type AddressInfo, Socket } from 'node:net';
 import { afterEach, describe, test } from 'node:test';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/fronts/uws-loader.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, until } from './web-sockets.js';
 
 afterEach(closeAll);
@@ -142,7 +143,7 @@ for (const [name, listen] of Object.entries(PEERS)) {
       const { gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.leave(1001);
       await until('the end', () => gone.length === 1);
-      assert.deepEqual(gone, ['the connection was closed (1001)']);
+      assertMentions(gone[0], 1001);
       await until('the echo of the code', () => echo.closed.length === 1);
     });
 

@@ -4,7 +4,11 @@ import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
 import { COMMAND, decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { bench, watch } from './fake-link.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the writes of one turn are one batch, behind the registration of a session', async () => {
   const { kv, link, clock } = bench();
@@ -116,7 +120,7 @@ test('a command that cannot do its work rejects, and its neighbours do not notic
   const after = watch(kv.increment('m', 1));
   await clock.settle();
   assert.equal((bad.error as { code: string }).code, 'ERAFT_NOT_A_NUMBER');
-  assert.match(String(worse.error), /operation 1 of the transaction/);
+  goldenError('increment of text in a transaction', 'ERAFT_NOT_A_NUMBER', { mentions: [1] })(worse.error);
   assert.equal((after.error as { code: string }).code, 'ERAFT_OUT_OF_RANGE');
   assert.deepEqual(over.value, { revision: 5, value: Number.MAX_SAFE_INTEGER });
   assert.deepEqual(good.value, { revision: 6 });
@@ -230,7 +234,10 @@ test('a deletion without a range, or with one that may be a slip, is refused', a
     { gt: 'a', lt: undefined },
   ];
   for (const slip of slips) await assert.rejects(kv.deleteRange(slip as { prefix: string }), TypeError);
-  await assert.rejects(Reflect.apply(kv.deleteRange, kv, [{ prefix: 'a' }, { limit: 1 }]), /in one object/);
+  await assert.rejects(
+    Reflect.apply(kv.deleteRange, kv, [{ prefix: 'a' }, { limit: 1 }]),
+    goldenError('limit in the options of deleteRange', TypeError),
+  );
   await clock.settle();
   assert.equal(link.sent.length, 0);
 });

@@ -7,9 +7,13 @@ import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
 import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS, http, Messages } from '../support/http.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
@@ -103,6 +107,8 @@ for (const server of FRONTS) {
     const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
     writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
     socket.send(frame);
-    assert.equal(decodeError(frameBody(await socket.next())).message, 'Ada may not administer the cluster');
+    goldenError('write to system rows', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
+      decodeError(frameBody(await socket.next())),
+    );
   });
 }

@@ -8,7 +8,11 @@ import { recordBytes } from '../../ts/host/log/stage.js';
 import { EraftError, Store } from '../../ts/index.js';
 import { cleanEnvironment, MAIN } from '../support/cli.js';
 import { TEST_MS } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { folder, GROUP, Held, SMALL } from '../support/storage.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const UNKNOWN_KIND = 99;
 
@@ -38,7 +42,8 @@ test('every call is told which entry cannot be applied, at each start anew', { t
     await using store = await Store.open({ dir, storage: SMALL });
     const why = (error: unknown): boolean => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_FAILED', String(error));
-      assert.match(error.message, new RegExp(`entry ${index} of group 1 cannot be applied.*kind 99`, 's'));
+      assertMentions(error.message, 'ERAFT_CANNOT_APPLY', index, UNKNOWN_KIND);
+      assertGolden('entry of an unknown kind', error.message);
       return true;
     };
     await assert.rejects(store.put('b', '2'), why);
@@ -54,15 +59,17 @@ test('eraft serve goes on and tells the reason, until it is stopped', { timeout:
   t.after(() => child.kill('SIGKILL'));
   let address = '';
   for await (const line of createInterface(child.stderr)) {
-    address ||= /serving clients on ([\d.:]+)/.exec(line)?.[1] ?? '';
-    if (line.includes('running on to tell why')) break;
+    const fields = line.startsWith('{') ? JSON.parse(line) : {};
+    if (fields.event === 'serving') address = fields.address;
+    if (address !== '' && fields.code === 'ERAFT_CANNOT_APPLY') break;
   }
   assert.notEqual(address, '');
   child.stderr.resume();
   const health = await fetch(`http://${address}/health`);
   assert.equal(health.status, 503);
   const status = await (await fetch(`http://${address}/v1/status`)).text();
-  assert.match(status, new RegExp(`"role":"failed".*entry ${index} of group 1 cannot be applied`));
+  assert.match(status, /"role":"failed"/);
+  assertMentions(JSON.parse(status).replicas[0].problem, 'ERAFT_CANNOT_APPLY', index);
   const ended = once(child, 'exit');
   child.kill('SIGTERM');
   assert.deepEqual(await ended, [0, null]);

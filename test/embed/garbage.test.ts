@@ -12,7 +12,7 @@ const OLD_BYTES_MAX = 60;
 
 test('calls that are answered do not grow old', { timeout: TEST_MS }, () =>
   withFolder(async (dir) => {
-    const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', PROGRAM, dir]);
+    const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', PROGRAM, dir, `${OLD_BYTES_MAX}`]);
     for (const bytes of Object.values<number>(JSON.parse(stdout))) assert.ok(bytes < OLD_BYTES_MAX, stdout);
   }),
 );

@@ -8,7 +8,12 @@ import { Store } from '../../ts/index.js';
 import { SMALL } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
 /** Reserved for documents: no machine has it. */
@@ -30,8 +35,9 @@ test('it is refused with advice when a member is on another machine', { timeout:
     const addresses = ['--listen', await loopback(), '--peer-listen', newcomer.address, '--join', address];
     const { code, stderr } = await eraft(['serve', '--data-dir', join(folder, 'b'), ...addresses]);
     assert.equal(code, 2);
-    assert.match(stderr, /why: .*203\.0\.113\.7:2470 is on another machine.*\n +do: .*--peer-listen/);
-    assert.doesNotMatch(stderr, /--join must name/);
+    assertMentions(stderr, FAR, '--peer-listen');
+    const withoutLogLines = stderr.replaceAll(/^\{.*\n/gm, '');
+    assertGolden('a member is on another machine', withoutLogLines);
     assert.equal((await first.cluster.nodes()).length, 2);
     assert.equal((await askToJoin(address, { ...newcomer, address: '203.0.113.8:2470' })).id, 3);
   }),
@@ -43,7 +49,7 @@ test('it is refused at the peer port of another machine, unless it is a member a
     await using first = await Store.open({ ...SMALL, dir: join(folder, 'a'), listen });
     const newcomer = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
     const fromAfar = () => askToJoin(listen, newcomer, undefined, undefined, async () => true);
-    await assert.rejects(fromAfar(), { code: 'ERAFT_CONFIG', message: /is on another machine/ });
+    await assert.rejects(fromAfar(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
     assert.equal((await first.cluster.nodes()).length, 1);
     await first.cluster.join(newcomer);
     assert.equal((await fromAfar()).id, 2);

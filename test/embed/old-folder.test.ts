@@ -3,10 +3,15 @@ import assert from 'node:assert/strict';
 import { cp, readdir, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 import { EraftError, Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
 import { Trio } from './trio.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 for (const shards of [1, 2]) {
   const name = `an old copy of a folder does not make the cluster forget a confirmed write; ${shards} shards`;
@@ -34,18 +39,18 @@ async function oldCopy(dir: string, shards: number): Promise<void> {
   await rename(old, trio.folder(3));
 
   // 2 never had it, the copy has forgotten it: together they would be a majority without it.
-  const noticed = trio.logs(/may have forgotten confirmed writes/);
+  const noticed = trio.logs('data-loss-suspected');
   await trio.open(2, 3);
   await noticed;
   await assert.rejects(trio.store(2).get('b', { timeoutMs: 2_000 }), (error) => EraftError.is(error));
-  const whole = trio.logs(/votes again/);
+  const whole = trio.logs('log-repaired');
   await trio.open(1);
   const text = trio.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await whole;
   // Shards give up replicas that may have forgotten something, and get others there.
-  while ((await trio.store(3).status()).replicas.some(({ problem }) => problem !== undefined));
-  while ((await trio.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3));
+  while ((await trio.store(3).status()).replicas.some(({ problem }) => problem !== undefined)) await setTimeout(5);
+  while ((await trio.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
   await trio.close(1);
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await trio.store(3).put('c', 'it votes again', { timeoutMs: 30_000 });
@@ -55,7 +60,7 @@ test('a store that must exist is not made', () =>
   withFolder(async (dir) => {
     const path = join(dir, 'mounted', 'data');
     const wrong = Store.open({ dir: path, mustExist: true });
-    await assert.rejects(wrong, { code: 'ERAFT_DATA_MISSING', message: /there is no store in/ });
+    await assert.rejects(wrong, goldenError('missing store', 'ERAFT_DATA_MISSING', { mentions: [path] }));
     assert.deepEqual(await readdir(dir), []);
     await (await Store.open({ dir: path })).close();
     await (await Store.open({ dir: path, mustExist: true })).close();

@@ -5,8 +5,12 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
 import type { ServeOptions } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const ANY = { listen: '127.0.0.1:0' };
 
@@ -41,7 +45,7 @@ storesTest('what is unsafe or cannot work is refused, and the store serves after
   await taken.close();
   assert.equal((await other.status()).replicas[0]?.address, '');
   await store.serve({ listen: taken.address });
-  await refused(ANY, /already/);
+  await assert.rejects(store.serve(ANY), goldenError('serve twice', 'ERAFT_CONFIG'));
   const listen = `127.0.0.1:${await freePort()}`;
   await Promise.all([assert.rejects(other.serve({ listen }), { code: 'ERAFT_CLOSED' }), other.close()]);
   await assert.rejects(fetch(`http://${listen}/health`));

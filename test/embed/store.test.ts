@@ -4,7 +4,12 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { EraftError, type KeyValue, LIMITS, Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 function withStore(body: (store: Store, kv: KeyValue<string, string>) => Promise<void>): Promise<void> {
   return withFolder(async (dir) => {
@@ -285,22 +290,25 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       await using store = await Store.open({ dir, id: 1, peers });
       const waits = { timeoutMs: 1_000 };
       const results = await Promise.allSettled([store.ready(waits), store.put('a', '1', waits), store.get('a', waits)]);
-      for (const result of results) {
-        assert.match(
-          (result as PromiseRejectedResult).reason.message,
-          /no leader.*cannot reach replica 2 .* and replica 3.*Start them\. Only if/,
+      for (const [i, call] of ['ready', 'put', 'get'].entries()) {
+        const { message } = (results[i] as PromiseRejectedResult).reason;
+        assertMentions(message, ...Object.values(peers).slice(1));
+        // The reason in parentheses depends on how far the attempts to connect have come.
+        assertGolden(
+          `${call} without peers`,
+          message.replaceAll(/\(127\.0\.0\.1:(?:[^()]|\([^()]*\))*\)/g, '(<peer>)'),
         );
       }
     }));
 
   test('an option that nobody reads is refused, with the one that was meant', async () => {
-    const wrong: [object, RegExp][] = [
-      [{ dri: 'x' }, /unknown option 'dri' for Store.open. Did you mean 'dir'\?/],
-      [{ cacheBytes: 1 }, /Write it as \{ storage: \{ cacheBytes: … \} \}/],
-      [{ storage: { maxLogBytes: 1 } }, /Write it as \{ limits: \{ maxLogBytes: … \} \}/],
+    const wrong: [object, string][] = [
+      [{ dri: 'x' }, 'misspelled option'],
+      [{ cacheBytes: 1 }, 'option outside of storage'],
+      [{ storage: { maxLogBytes: 1 } }, 'limit inside storage'],
     ];
-    for (const [options, message] of wrong) {
-      await assert.rejects(Store.open({ dir: '/nowhere', ...options }), { code: 'ERAFT_CONFIG', message });
+    for (const [options, label] of wrong) {
+      await assert.rejects(Store.open({ dir: '/nowhere', ...options }), goldenError(label, 'ERAFT_CONFIG'));
     }
   });
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import type { Logger } from '../../ts/base/logger.js';
 import { Store } from '../../ts/index.js';
 
@@ -8,7 +9,7 @@ export class Trio {
   readonly #dir: string;
   readonly #peers: Record<number, string>;
   readonly #open = new Map<number, Store>();
-  readonly #heard: { text: RegExp; done: () => void }[] = [];
+  readonly #heard: { event: string; done: () => void }[] = [];
 
   constructor(dir: string, peers: Record<number, string>) {
     this.#dir = dir;
@@ -20,8 +21,8 @@ export class Trio {
   }
 
   async open(...ids: number[]): Promise<void> {
-    const log = (text: string): void => {
-      for (const { done } of this.#heard.filter((waiting) => waiting.text.test(text))) done();
+    const log = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
+      for (const { done } of this.#heard.filter((waiting) => waiting.event === fields?.event)) done();
     };
     const logger: Logger = { debug: log, info: log, warn: log, error: log };
     const times = { electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
@@ -40,10 +41,10 @@ export class Trio {
     for (const id of ids) this.#open.delete(id);
   }
 
-  /** Any of them logs so. */
-  logs(text: RegExp): Promise<void> {
+  /** Resolves when any of the stores logs a line with this `event` field. */
+  logs(event: string): Promise<void> {
     return new Promise((done) => {
-      this.#heard.push({ text, done });
+      this.#heard.push({ event, done });
     });
   }
 
@@ -52,6 +53,7 @@ export class Trio {
       const { replicas } = await this.store(id).status();
       const own = replicas.find((replica) => replica.id === id);
       if (own?.peers?.some((peer) => peer.id === to && peer.connected)) return;
+      await setTimeout(5);
     }
   }
 

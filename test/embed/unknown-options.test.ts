@@ -3,6 +3,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('no call takes an option that it does not know', { timeout: TEST_MS }, () =>
   withFolder(async (dir) => {
@@ -27,12 +31,24 @@ test('no call takes an option that it does not know', { timeout: TEST_MS }, () =
       () => kv.getMany(['seat'], o),
       async () => await kv.scan(o)[Symbol.asyncIterator]().next(),
     ];
-    for (const call of calls) await assert.rejects(call, { name: 'TypeError', message: /has no option "NX"; it has / });
-    await assert.rejects(kv.transact([{ put: 'seat', value: '2', NX: true } as never]), /has no option "NX"/);
-    await assert.rejects(kv.getMany([], { stale: true } as never), /no option "stale"/);
-    await assert.rejects(kv.put('seat', '2', { EX: 1 } as never), /keys expire by ttlMs/);
-    await assert.rejects(kv.put('seat', '2', 'NX' as never), /options must be an object/);
-    await assert.rejects(kv.increment('seat', { ttlMs: 1 } as never), /write increment\(key, 1, options\)/);
+    for (const call of calls) await assert.rejects(call, { name: 'TypeError', message: /\bNX\b/ });
+    await assert.rejects(
+      kv.transact([{ put: 'seat', value: '2', NX: true } as never]),
+      goldenError('unknown option of an operation', TypeError, { mentions: ['NX'] }),
+    );
+    await assert.rejects(
+      kv.getMany([], { stale: true } as never),
+      goldenError('unknown option of a read', TypeError, { mentions: ['stale'] }),
+    );
+    await assert.rejects(
+      kv.put('seat', '2', { EX: 1 } as never),
+      goldenError('expiry option of Redis', TypeError, { mentions: ['ttlMs'] }),
+    );
+    await assert.rejects(kv.put('seat', '2', 'NX' as never), goldenError('string as options', TypeError));
+    await assert.rejects(
+      kv.increment('seat', { ttlMs: 1 } as never),
+      goldenError('options in place of the increment', TypeError),
+    );
     assert.equal(await kv.get('seat'), '1');
   }),
 );

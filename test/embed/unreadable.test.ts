@@ -3,6 +3,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test(
   'a failed condition on it says that nothing was changed, and other calls get their own results',
@@ -15,7 +19,8 @@ test(
       for (const key of keys) await kv.put(key, Uint8Array.of(0xff));
       const failing = kv.transact([{ put: 'a', value: '' }], { when: keys.map((key) => ({ key, exists: false })) });
       const behind = kv.increment('n', 7);
-      await assert.rejects(failing, { outcome: 'not-applied', message: /nothing was changed; .* not UTF-8/ });
+      await assert.rejects(failing, { outcome: 'not-applied' });
+      await assert.rejects(failing, goldenError('failed condition on a value that is not UTF-8', 'ERAFT_BAD_REQUEST'));
       assert.equal((await behind).value, 7);
     }),
 );

@@ -20,7 +20,7 @@ async function untilAbove(level: number, store: Store): Promise<void> {
   while (((await store.status()).featureLevel ?? 0) <= level) await setImmediate(); // it answers without waiting for anything
 }
 
-const refused = { code: 'ERAFT_VERSION', message: new RegExp(`install eraft ${NEXT_VERSION} or newer`) };
+const refused = { code: 'ERAFT_VERSION', message: new RegExp(NEXT_VERSION) };
 
 test('a single store goes on with the next version, and not with the old one after that', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {

@@ -3,8 +3,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_BYTES_MAX } from '../../ts/engine/batch.js';
 import { type EraftError, Replica, Store } from '../../ts/index.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { List, textOf } from './machines.js';
 import { address, Place, QUICK } from './place.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const STALE = { consistency: 'stale' } as const;
 
@@ -51,9 +55,15 @@ test('what is refused changes nothing, and disturbs no other call', async () => 
   stateMachine.query = () => assert.fail('no such thing');
   await assert.rejects(replica.query(null), /no such thing/);
   assert.equal(await replica.propose('c'), 2);
-  await assert.rejects(place.open('b', { stateMachine }), /opened before/);
-  await assert.rejects(place.open('b', { stateMachine: List as never }), /is a new missing/);
-  await assert.rejects(place.open('b', { snapshotAfterByte: 1 } as never), /Did you mean 'snapshotAfterBytes'/);
+  await assert.rejects(place.open('b', { stateMachine }), goldenError('state machine used twice', TypeError));
+  await assert.rejects(
+    place.open('b', { stateMachine: List as never }),
+    goldenError('class as the state machine', TypeError),
+  );
+  await assert.rejects(
+    place.open('b', { snapshotAfterByte: 1 } as never),
+    goldenError('misspelled option', 'ERAFT_CONFIG', { mentions: ['snapshotAfterBytes'] }),
+  );
 });
 
 test('a leader whose apply throws stops and says so; the others go on, and it comes back when it is corrected', async () => {
@@ -105,7 +115,10 @@ test('a store and an engine take neither folders nor members of each other', asy
   await using store = await openStore('store', { listen: ofStore });
   const engine = await place.open('engine', { listen: ofEngine });
   await Promise.all([
-    assert.rejects(place.open('x', { listen, join: ofStore }), { code: 'ERAFT_WRONG_CLUSTER', message: /key-value/ }),
+    assert.rejects(
+      place.open('x', { listen, join: ofStore }),
+      goldenError('engine joins a store', 'ERAFT_WRONG_CLUSTER'),
+    ),
     assert.rejects(openStore('y', { listen, join: ofEngine }), { code: 'ERAFT_WRONG_CLUSTER' }),
   ]);
   for (const each of [store, engine]) {
@@ -113,7 +126,13 @@ test('a store and an engine take neither folders nor members of each other', asy
     await each.close();
   }
   for (const more of [{}, { listen, join: ofStore }]) {
-    await assert.rejects(place.open('store', more), { code: 'ERAFT_DATA_MISMATCH', message: /belongs to a key-value/ });
-    await assert.rejects(openStore('engine', more), { code: 'ERAFT_DATA_MISMATCH', message: /belongs to a program/ });
+    await assert.rejects(
+      place.open('store', more),
+      goldenError('engine opens the directory of a store', 'ERAFT_DATA_MISMATCH'),
+    );
+    await assert.rejects(
+      openStore('engine', more),
+      goldenError('store opens the directory of an engine', 'ERAFT_DATA_MISMATCH'),
+    );
   }
 });

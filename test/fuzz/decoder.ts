@@ -49,15 +49,22 @@ const MARGIN = Buffer.alloc(64, 0xee);
 export async function examine(d: Decoder, input: Buffer, value: unknown): Promise<void> {
   const plain = plainOf(d, value);
   const bytes = JSON.stringify(plain).length;
-  assert.ok(bytes <= SPARE_BYTES + GROWTH_MAX * input.length, `${input.length} bytes have become ${bytes}`);
+  assert.ok(
+    bytes <= SPARE_BYTES + GROWTH_MAX * input.length,
+    `OutputTooLarge: ${input.length} bytes were decoded to ${bytes}`,
+  );
   const moved = Buffer.concat([MARGIN, input, MARGIN]).subarray(MARGIN.length, -MARGIN.length);
-  assert.deepEqual(plainOf(d, await d.decode(moved)), plain, 'it reads beside its input');
+  assert.deepEqual(
+    plainOf(d, await d.decode(moved)),
+    plain,
+    'ReadOutOfBounds: the result depends on bytes outside the input',
+  );
   if (d.encode) assert.deepEqual(plainOf(d, await d.decode(bufferOf(d.encode(value)))), plain);
   await d.check?.(value, input);
 }
 
 function plainOf(d: Decoder, value: unknown): unknown {
-  if (typeof value === 'number' && !d.anyNumbers) assert.ok(Number.isSafeInteger(value), `the number ${value}`);
+  if (typeof value === 'number' && !d.anyNumbers) assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
   if (typeof value !== 'object' || value === null) return String(value);
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
   if (value instanceof Map || Array.isArray(value)) return [...value].map((each) => plainOf(d, each));

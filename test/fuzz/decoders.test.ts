@@ -5,11 +5,15 @@ import { test } from 'node:test';
 import { issue, makeAuthority } from '../../ts/cli/authority.js';
 import { materialOf } from '../../ts/tls/material.js';
 import { SEED } from '../support/seeds.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { type Decoder, stream, withCode } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
 const plan = { seed: SEED, executions: 2_000, examineEvery: 1 };
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
 
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
   test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {
@@ -28,19 +32,16 @@ test(`a changed certificate is used, or refused in words, ERAFT_SEED=${plan.seed
     const decode = (der: Buffer): number => materialOf({}, { ...texts, [part]: pemOf(der) }, 1).expiresAt;
     const { raw } = new X509Certificate(texts[part]);
     const endless = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
-    assert.throws(() => decode(endless), /not a whole certificate/);
+    assert.throws(() => decode(endless), goldenError(`invalid expiry date in ${part}`, 'ERAFT_TLS'));
     await fuzz(part, { samples: [raw], decode, isRefusal: withCode('ERAFT_TLS') }, { ...plan, executions: 300 });
   }
 });
 
 const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
   [/RangeError/, { decode: (input) => input.length > 0 && input.readUInt8(input[0]) }],
-  [/have become/, { decode: (input) => Buffer.alloc(100 * (input[0] ?? 0)) }],
-  [
-    /beside its input/,
-    { decode: ({ buffer, byteOffset, length }) => new Uint8Array(buffer)[byteOffset + length] ?? 0 },
-  ],
-  [/the number/, { decode: (input) => 2 ** (input[0] ?? 0) }],
+  [/OutputTooLarge/, { decode: (input) => Buffer.alloc(100 * (input[0] ?? 0)) }],
+  [/ReadOutOfBounds/, { decode: ({ buffer, byteOffset, length }) => new Uint8Array(buffer)[byteOffset + length] ?? 0 }],
+  [/UnsafeInteger/, { decode: (input) => 2 ** (input[0] ?? 0) }],
   [/strictly deep-equal/, { decode: (input) => input, encode: String }],
   [/strictly deep-equal/, stream((chunks) => chunks.join(''))],
 ];

@@ -3,6 +3,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { changed } from '../../ts/host/members/changes.js';
 import { foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Voters 1, 2 and 3, and the learner 4. */
 const conf: GroupConf = {
@@ -70,12 +74,13 @@ test('of two founders that have never run, none can go first: it says what can b
     };
   };
   const remove = (conf: GroupConf, id: number): GroupConf | null => changed(conf, { what: 'remove', id }, view);
-  const circle = { code: 'ERAFT_UNAVAILABLE', message: /replicas 4 and 5 have never run.*start all but one/ };
+  const circle = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(founded(1, 2, 3), 4), circle);
   assert.throws(() => remove(founded(1, 2, 3), 5), circle);
-  assert.throws(() => remove(founded(1, 2, 3, 4), 4), {
-    message: /replica 5 has never run: start it, or remove it first/,
-  });
+  assert.throws(
+    () => remove(founded(1, 2, 3, 4), 4),
+    goldenError('one replica has never run', 'ERAFT_UNAVAILABLE', { mentions: [5] }),
+  );
   const left = remove(founded(1, 2, 3, 4), 5);
   assert.deepEqual([...(left?.members.keys() ?? [])], [1, 2, 3, 4]);
 });

@@ -1,7 +1,6 @@
 // What a leader's records may be. Once one is committed, whatever is wrong with it would be wrong on every replica, for good.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { EraftError } from '../../ts/base/errors.js';
 import { Inbound } from '../../ts/host/log/inbound.js';
 import { Buffers, Stage } from '../../ts/host/log/stage.js';
 import { encodeGroupConf, foundedBy } from '../../ts/proto/group-conf.js';
@@ -13,6 +12,10 @@ import {
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
 } from '../../ts/storage/index.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const SOUND = {
   ...{ index: 8, term: 3, time: 5_000, firstRevision: 70, count: 2, kind: RECORD_KINDS.commands as number, group: 1 },
@@ -55,25 +58,21 @@ test('a record that follows is taken', () => {
 });
 
 test('one that no leader makes is refused, with the reason', () => {
-  const refused: [Partial<typeof SOUND>, RegExp][] = [
-    [{ index: 9 }, /record 9 .* behind index 7/],
-    [{ kind: RECORD_KINDS.conf, payload: confIn(3) }, /install eraft 1.4.0 or newer/],
-    [{ term: 4 }, /under term 3/],
-    [{ time: 3_999 }, /of time 3999, behind 4000/],
-    [{ time: END.time + 60_001 }, /of time 64001, behind 4000/],
-    [{ firstRevision: 69 }, /begins at revision 69, 70 is the next/],
-    [{ firstRevision: 2 ** 52 }, /70 is the next/],
-    [{ group: 2 }, /of group 2, not 1/],
-    [{ kind: 99 }, /of kind 99, which this eraft does not know/],
-    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(64).fill(0xff) }, /a list of members that cannot be read/],
-    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(0) }, /a list of members that cannot be read/],
+  const refused: [changes: Partial<typeof SOUND>, label: string][] = [
+    [{ index: 9 }, 'index gap'],
+    [{ kind: RECORD_KINDS.conf, payload: confIn(3) }, 'unsupported feature level'],
+    [{ term: 4 }, 'wrong term'],
+    [{ time: 3_999 }, 'time goes back'],
+    [{ time: END.time + 60_001 }, 'time jumps ahead'],
+    [{ firstRevision: 69 }, 'revision too low'],
+    [{ firstRevision: 2 ** 52 }, 'revision too high'],
+    [{ group: 2 }, 'wrong group'],
+    [{ kind: 99 }, 'unknown kind'],
+    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(64).fill(0xff) }, 'corrupt configuration'],
+    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(0) }, 'empty configuration'],
   ];
-  for (const [changes, reason] of refused) {
-    assert.throws(
-      () => take(changes),
-      (error) => EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST' && reason.test(error.message),
-      JSON.stringify(changes),
-    );
+  for (const [changes, label] of refused) {
+    assert.throws(() => take(changes), goldenError(label, 'ERAFT_BAD_REQUEST'), label);
   }
 });
 
@@ -81,8 +80,14 @@ test('one that takes the place of others is no further ahead of them than one be
   const longer = { ...END, index: 9, nextRevision: 80 };
   take({ time: 1, firstRevision: 1 }, longer);
   take({ time: longer.time + 60_000 }, longer);
-  assert.throws(() => take({ time: longer.time + 60_001 }, longer), /of time/);
-  assert.throws(() => take({ firstRevision: 2 ** 52 }, longer), /80 is the next/);
+  assert.throws(
+    () => take({ time: longer.time + 60_001 }, longer),
+    goldenError('replacement: time jumps ahead', 'ERAFT_BAD_REQUEST'),
+  );
+  assert.throws(
+    () => take({ firstRevision: 2 ** 52 }, longer),
+    goldenError('replacement: revision too high', 'ERAFT_BAD_REQUEST', { mentions: [80] }),
+  );
   // Behind an entry that this log does not have nothing is known, and nothing is taken.
   take({ time: 2 ** 50, firstRevision: 2 ** 50 }, longer, false);
 });

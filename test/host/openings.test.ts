@@ -3,6 +3,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Openings } from '../../ts/host/members/openings.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 /** A folder with the numbers of its openings; a copy goes on from them. */
 class Folder {
@@ -97,7 +101,7 @@ test('an old copy hears of what it has forgotten, at every start, until it has b
     const copied = old.open(start);
     for (let i = 0; i < 2; i++) {
       assert.equal(hello(1, copied, 2, two), '');
-      assert.match(hello(2, two, 1, copied), /older copy/);
+      assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
     }
     if (start === 3) continue;
     copied.accountForAll();
@@ -114,7 +118,7 @@ test('what was given back stays accounted for, also when nobody has heard so bef
   const old = first.copy();
   hello(1, first.open(1), 2, two);
   const copied = old.open(2);
-  assert.match(hello(2, two, 1, copied), /older copy/);
+  assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
   copied.accountForAll();
   assert.equal(hello(2, two, 1, old.open(3)), '');
 });
@@ -139,7 +143,7 @@ test('who has been given everything back is not reminded of an earlier start by 
     if (start === 2) otherOld = second.copy();
   }
   const one = old.open(4);
-  assert.match(hello(3, three, 1, one), /older copy/);
+  assertGolden('older copy of a data directory', maskNumbers(hello(3, three, 1, one)));
   hello(2, second.open(104), 1, one);
   one.accountForAll();
   assert.equal(hello(2, otherOld.open(105), 1, one), '');

@@ -6,6 +6,9 @@ import { Witnesses } from '../../ts/host/members/witnesses.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import { RaftNode } from '../../ts/raft/raft-node.js';
+import { goldenFile } from '../support/golden.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const DAMAGE = {
   description: 'frame 7 of 0000000000000001.log',
@@ -121,7 +124,7 @@ test('it asks as many others as meet every majority that it was part of, and ent
     false,
     'one that answers twice is one; the others may have forgotten themselves',
   );
-  assert.match(repair.problem, /frame 7 of 0000000000000001\.log.+hear from replica 3 first/);
+  assertGolden('waiting for replica 3', repair.problem);
   repair.onHello(hello(3, 4));
   assert.equal(repair.advance(node, true), true);
   assert.deepEqual([repair.phase, node.term], ['filling', 6]);
@@ -216,7 +219,7 @@ test('once members have changed, everybody is asked who belongs to the group now
   // Replica 3 was replaced by 4, which is away; 5 has joined, and 2 has not heard that it was committed.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
   assert.equal(repair.advance(node, true), false);
-  assert.match(repair.problem, /hear from replica 4, 5 first/);
+  assertGolden('waiting for replicas 4 and 5', repair.problem);
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
   assert.equal(repair.advance(node, true), false);
   repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // it was removed meanwhile

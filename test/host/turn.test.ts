@@ -12,6 +12,10 @@ import { Tide } from '../../ts/host/tide.js';
 import { Deadlines, Pending } from '../../ts/kv/pending.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('batches of a turn are joined behind room for one header, padded, up to the largest entry', () => {
   const proposals = new Proposals<string>(new Buffers());
@@ -39,7 +43,7 @@ test('what is gathered while a turn is under way belongs to the next, and is not
   const [first] = proposals.drain();
   proposals.add(Buffer.from('second'), 0, 6, 1, 2);
   assert.equal(Buffer.from(first?.slab.bytes.subarray(64, 69) ?? []).toString(), 'first');
-  assert.throws(() => proposals.drain(), /drained before/);
+  assert.throws(() => proposals.drain(), goldenError('drain twice', Error));
   proposals.clear();
   const [second] = proposals.drain();
   assert.equal(Buffer.from(second?.slab.bytes.subarray(64, 70) ?? []).toString(), 'second');

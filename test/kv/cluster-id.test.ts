@@ -1,10 +1,14 @@
 // Which cluster this is: a random id that the log gives, the same everywhere and for good.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
+import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/message-assertions.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const idOf = (sim: Simulation, id: number): string => sim.node(id).clusterId;
 
@@ -63,7 +67,8 @@ test('clients are welcome when the cluster has formed; until then they are told 
   sim.run(900);
   assert.equal(early.length, 0);
   sim.run(200);
-  assert.match(Buffer.from(early[0] ?? []).toString(), /has not formed yet/);
+  const refusal = decodeError(frameBody(early[0] ?? new Uint8Array(0)));
+  goldenError('hello before the cluster has formed', 'ERAFT_UNAVAILABLE')(refusal);
   await sim.start(3);
   sim.untilLeader();
   const patient = greet(sim, 2);

@@ -2,7 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Trouble } from '../../ts/transport/trouble.js';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
 import { Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const TWICE: Trouble = {
   by: 'them',
@@ -18,7 +22,7 @@ test('who is told by a peer that it runs twice takes no part until that is over'
   const [told = 0, other = 0] = sim.ids.filter((id) => id !== leader);
   const host = sim.process(told).endpoint?.host;
   host?.onTrouble(leader, TWICE);
-  assert.match(sim.node(told).service.status().problem ?? '', /two processes/);
+  assertGolden('status of a replica that runs twice', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(leader);
   sim.run(10_000);
   assert.equal(sim.leader([told, other]), 0, 'elected by the vote of a copy');

@@ -2,13 +2,24 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const write = (asker: Asker, to: number, key: string): void =>
   assert.equal(codeOf(asker.ask(to, putFrame([{ key, value: `of ${key}` }], { deadlineMs: 10_000 }))), 'written');
 
 const problem = (sim: Simulation, id: number): string => sim.node(id).service.status().problem ?? '';
+
+/** The storage's description of the damage that it found in the log. */
+function damageOf(sim: Simulation, id: number): string {
+  const damage = sim.process(id).storage?.groups()[0]?.damaged;
+  assert.ok(damage);
+  return damage.description;
+}
 
 /** Writes `count` keys, so that each is a record of its own. */
 function writeMany(sim: Simulation, asker: Asker, leader: number, count: number): void {
@@ -28,7 +39,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     await sim.process(damaged).stop();
     assert.notEqual(sim.process(damaged).rot(seed), '');
     await sim.start(damaged);
-    assert.match(problem(sim, damaged), /may have forgotten confirmed writes/);
+    assertMentions(problem(sim, damaged), damageOf(sim, damaged));
     assert.equal(sim.node(damaged).metrics().logDamaged, 1);
     sim.until(() => problem(sim, damaged) === '', 'the repair');
     assert.equal(sim.node(damaged).metrics().logDamaged, 0);
@@ -54,7 +65,7 @@ test('while only one other replica can be asked, it takes no part: what it has f
   assert.notEqual(sim.process(damaged).rot(1), '');
   await sim.start(damaged);
   sim.run(10_000);
-  assert.match(problem(sim, damaged), /asks 2 other replicas, of which 1 have answered/);
+  assertGolden('one of two peers has answered', problem(sim, damaged).replace(damageOf(sim, damaged), '<damage>'));
   assert.equal(sim.leader(), 0, 'two of three run, and one of them is not to be counted');
   await sim.start(third);
   sim.until(() => problem(sim, damaged) === '', 'the repair');
@@ -72,7 +83,8 @@ test('a disk that is full in the moment of the repair is waited for', async () =
   const { storage } = sim.process(damaged);
   storage?.setCapacity(1);
   sim.run(10_000);
-  assert.match(problem(sim, damaged), /^this replica may have forgotten/, 'it has not failed');
+  assert.equal(sim.process(damaged).failed, null);
+  assertMentions(problem(sim, damaged), damageOf(sim, damaged));
   storage?.setCapacity(-1);
   sim.until(() => problem(sim, damaged) === '', 'the repair');
 });

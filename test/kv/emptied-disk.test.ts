@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 test('an emptied disk under a known id neither votes nor acknowledges, says so, and is said to', async () => {
   await using sim = await Simulation.start({ seed: 101 });
@@ -16,7 +20,7 @@ test('an emptied disk under a known id neither votes nor acknowledges, says so, 
   sim.run(3_000);
   const status = sim.node(emptied).service.status();
   assert.equal(status.role, 'unknown', sim.describe());
-  assert.match(status.problem ?? '', /emptied or exchanged/);
+  assertGolden('status of an emptied replica', maskNumbers(status.problem ?? ''));
   assert.deepEqual([status.term, status.lastIndex], [0, 0]);
   const seen = sim
     .node(leader)

@@ -2,8 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { encodeSnapshotOffer } from '../../ts/proto/snapshot-frames.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const valueIn = (answer: ReturnType<Asker['ask']>): string | undefined => {
   assert.equal(answer.kind, 'values', JSON.stringify(answer));
@@ -169,7 +173,7 @@ test('a disk that has failed since the last turn is not laid to the peer that sp
   const of = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...of, transfer: 1, index: 1_000, chunks: 3, bytes: 3_000 });
   follower.events?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
-  assert.match(follower.failed?.message ?? '', /the log cannot be written/);
+  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(follower.failed);
 });
 
 test('a follower that is far behind is caught up from the disk of the leader, in order', async () => {

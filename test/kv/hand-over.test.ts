@@ -1,8 +1,12 @@
 // Leadership that is handed over: whoever asks meanwhile waits a little, and is answered by the next leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 /** Far longer than any test here takes: nobody loses patience with a leader, so only a leader can cause an election. */
 const PATIENT = { electionTimeoutMs: 600_000 };
@@ -68,7 +72,7 @@ test('the disk of the leader is full: another one leads, and writes and reads go
   assert.ok(last !== next && last !== leader && last !== 0);
   const refused = asker.ask(last, putFrame([{ key: 'k', value: 'v' }]));
   assert.equal(codeOf(refused), 'ERAFT_DISK_FULL');
-  assert.match(refused.kind === 'error' ? refused.error.message : '', /the disks of replicas \d, \d are full/);
+  assertGolden('most disks are full', maskNumbers(refused.kind === 'error' ? refused.error.message : ''));
   assert.equal(codeOf(asker.ask(last, readFrame(['k']))), 'values');
   makeRoom();
   sim.run(500);

@@ -5,8 +5,12 @@ import { EraftError } from '../../ts/base/errors.js';
 import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Message } from '../../ts/raft/index.js';
 import { byThem, type Trouble } from '../../ts/transport/trouble.js';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 /** What replica `to` makes of a message of `m.from`: '' = it takes it. */
 function say(sim: Simulation, m: Message): string {
@@ -37,7 +41,7 @@ test('one message of the last term does not end all elections', async () => {
     { type: 'voteReply', ...envelope, granted: false },
     { type: 'timeoutNow', ...envelope },
   ];
-  for (const m of messages) assert.match(say(sim, m), /no cluster has had so many elections/, m.type);
+  for (const m of messages) assertGolden(`${m.type} of the last term`, maskNumbers(say(sim, m)));
   await sim.crash(leader);
   const next = sim.untilLeader(sim.ids.filter((id) => id !== leader));
   assert.ok((sim.process(next).raft?.term ?? last) < 100);
@@ -52,14 +56,17 @@ test('what contradicts a leader ends the connection, and the leader leads on', a
   for (const from of sim.ids.filter((id) => id !== leader)) {
     const envelope = { from, to: leader, term };
     const reply = { ...envelope, index: 0, round: 0, health: 'well' } as const;
-    assert.match(
-      say(sim, { type: 'heartbeat', ...envelope, session: 9, commit: 0, truncatable: 0, round: 0 }),
-      /has led/,
+    assertGolden(
+      'heartbeat to the leader of its term',
+      maskNumbers(say(sim, { type: 'heartbeat', ...envelope, session: 9, commit: 0, truncatable: 0, round: 0 })),
     );
-    assert.match(say(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 }), /session/);
+    assertGolden(
+      'reply in an unknown session',
+      maskNumbers(say(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 })),
+    );
     for (const session of [1, 2]) {
       const lie = say(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
-      assert.match(lie, session === from || lie !== '' ? /the last one sent is/ : /^$/);
+      if (session === from || lie !== '') assertGolden('acknowledgement of an unsent index', maskNumbers(lie));
     }
   }
   assert.equal(sim.process(leader).failed, null);
@@ -77,7 +84,7 @@ test('strangers at the addresses of the others say that a replica was removed: i
     for (const id of [leader, third]) sim.process(told).events?.onTrouble(id, trouble);
   };
   tell(byThem({ code: 'ERAFT_REPLICA_UNKNOWN', about: 0, why }, false));
-  assert.match(sim.node(told).service.status().problem ?? '', /If it was removed/);
+  assertGolden('status after peers report a removal', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(third);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');
   tell(null);

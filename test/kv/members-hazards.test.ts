@@ -4,9 +4,14 @@ import { test } from 'node:test';
 import { infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { RaftNode } from '../../ts/raft/raft-node.js';
+import { parseRot } from '../simulation/disk.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, maskNumbers } from '../support/message-assertions.js';
 import { codeOf, membersFrame, putFrame } from '../support/simulated/frames.js';
 import { change, join } from '../support/simulated/members.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const MiB = 1024 * 1024;
 const SMALL = {
@@ -177,7 +182,7 @@ test('the first replica of a store that has grown does not begin anew when its d
   await sim.start(1);
   sim.run(20_000);
   assert.equal(sim.leader([1]), 0);
-  assert.match(sim.node(1).service.status().problem ?? '', /have it join anew/);
+  assertGolden('status of an emptied first replica', maskNumbers(sim.node(1).service.status().problem ?? ''));
 });
 
 test('a follower or learner that is removed learns it', async () => {
@@ -189,8 +194,9 @@ test('a follower or learner that is removed learns it', async () => {
   sim.run(1_000);
   for (const id of [learner, others(sim, leader)[0]]) {
     change(sim, asker, { what: 'remove', id });
-    const problem = () => sim.node(id).service.status().problem ?? '';
-    sim.until(() => /was removed/.test(problem()), `replica ${id} to learn it`, 30_000);
+    const status = () => sim.node(id).service.status();
+    sim.until(() => status().role === 'removed', `replica ${id} to learn it`, 30_000);
+    assertMentions(status().problem, id);
   }
 });
 
@@ -265,7 +271,8 @@ test('a log that is repaired knows the members of now, although the records that
   // In front of the records that name the members, so that the log is cut there, and goes on behind what the store holds.
   for (let seed = 1; ; seed++) {
     damaged.copyFolder();
-    if (/frame [2-9] /.test(damaged.rot(seed))) break;
+    const frame = parseRot(damaged.rot(seed))?.frame ?? 0;
+    if (frame >= 2 && frame <= 9) break;
     damaged.putBack();
   }
   await damaged.start();

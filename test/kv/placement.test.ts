@@ -2,10 +2,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { join } from '../support/simulated/members.js';
 import { base64, of, pass, place, until } from '../support/simulated/shards.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 /** As node `by` knows them. */
 async function shardsOf(sim: Simulation, by: number): Promise<readonly ShardInfo[]> {
@@ -104,8 +109,14 @@ test('whoever moves a shard in vain is told what is in the way', async () => {
   await move(second, [lost]);
   await sim.crash(lost);
   await pass(sim, 1_000);
-  await assert.rejects(move(first, [leader, lost]), new RegExp(`node ${lost} cannot be reached`));
-  await assert.rejects(move(second, [leader]), new RegExp(`shard ${second} has no leader`));
+  await assert.rejects(
+    move(first, [leader, lost]),
+    goldenError('move to an unreachable node', 'ERAFT_TIMEOUT', { mentions: [lost], mask: maskNumbers }),
+  );
+  await assert.rejects(
+    move(second, [leader]),
+    goldenError('move of a shard without a leader', 'ERAFT_TIMEOUT', { mentions: [second], mask: maskNumbers }),
+  );
 });
 
 test('of two who move a shard at the same time, the later one has it where it was told, and the earlier one hears of it', async () => {
@@ -115,7 +126,10 @@ test('of two who move a shard at the same time, the later one has it where it wa
   const [first] = await settled(sim, leader);
   assert.ok(first !== undefined);
   const { shard } = first;
-  const earlier = assert.rejects(place(sim, leader, { what: 'move', shard, nodes: [1, 2, 3] }), /a later request/);
+  const earlier = assert.rejects(
+    place(sim, leader, { what: 'move', shard, nodes: [1, 2, 3] }),
+    goldenError('superseded move', 'ERAFT_BAD_REQUEST', { mask: maskNumbers }),
+  );
   await place(sim, leader, { what: 'move', shard, nodes: [3, 4, 5] });
   await earlier;
   const end = sim.time.now() + 2_000;
@@ -192,7 +206,9 @@ test('a node with a shard that cannot move stays, and whoever would remove it is
     const found = asker.answers.get(request);
     return found?.kind === 'error' ? found.error.message : `${found?.kind}`;
   };
-  assert.match(await answer(), new RegExp(`shard ${shard} lives on node ${lost}, and cannot move`));
+  const refusal = await answer();
+  assertMentions(refusal, shard, lost);
+  assertGolden('removal of the only node of a shard', maskNumbers(refusal));
   const others = (await shardsOf(sim, leader)).filter((each) => each.shard !== shard);
   for (const { nodes } of others) assert.ok(!nodes.includes(lost), 'the others have moved all the same');
 });

@@ -77,12 +77,13 @@ test('a full disk is logged once, however many shards notice it', async () => {
   await using sim = await Simulation.start({ seed: 925 });
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('m') });
-  const told = (what: string): number => sim.process(first).log.filter((line) => line.includes(what)).length;
+  const logged = (health: string): number =>
+    sim.process(first).log.filter((line) => line.includes(`"health":"${health}"`)).length;
   const groups = sim.process(first).host?.groups ?? [];
   const makeRoom = fillDisk(sim, first);
   for (const group of groups) group.wake();
   await pass(sim, 1_000);
   makeRoom();
   await pass(sim, 1_000);
-  assert.deepEqual([groups.length, told('the disk is full'), told('the disk works again')], [3, 1, 1]);
+  assert.deepEqual([groups.length, logged('full'), logged('well')], [3, 1, 1]);
 });

@@ -9,8 +9,13 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { joinedOf } from '../../ts/embed/joining.js';
 import { type Joined, type Newcomer, ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { freePort } from '../support/ports.js';
 import { type Answer, codeOf, membersFrame, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 const MiB = 1024 * 1024;
 const storage = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 8 * MiB, memtableBytes: 8 * MiB };
@@ -93,10 +98,10 @@ test('a folder is opened once, by the replica and the cluster that formatted it'
     await assert.rejects(ReplicaNode.open({ ...options, id: 2 }), { code: 'ERAFT_DATA_MISMATCH' });
     await assert.rejects(ReplicaNode.open({ ...options, clusterName: 'other' }), { code: 'ERAFT_DATA_MISMATCH' });
     // Without its peers it would lead alone, and what it accepts then would be lost among them.
-    await assert.rejects(ReplicaNode.open({ dir, storage }), {
-      code: 'ERAFT_DATA_MISMATCH',
-      message: /another list of peers/,
-    });
+    await assert.rejects(
+      ReplicaNode.open({ dir, storage }),
+      goldenError('opened without its peers', 'ERAFT_DATA_MISMATCH', { mask: maskNumbers }),
+    );
     await (await ReplicaNode.open({ ...options, peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:2' } })).close();
   }));
 
@@ -134,7 +139,12 @@ test('a replica that has joined does not begin a cluster of its own when its dis
     await (await ReplicaNode.open({ ...options, join: joining })).close();
     await rm(options.dir, { recursive: true });
     const { promise: refused, resolve } = withResolvers();
-    const log = (text: string): void => void (/another folder in this place/.test(text) && resolve('refused'));
+    let reason = '';
+    const log = (text: string, fields?: Readonly<Record<string, unknown>>): void => {
+      if (fields?.event !== 'identity-mismatch') return;
+      reason ||= text;
+      resolve('refused');
+    };
     await using again = await ReplicaNode.open({
       ...options,
       logger: { debug: log, info: log, warn: log, error: log },
@@ -144,6 +154,7 @@ test('a replica that has joined does not begin a cluster of its own when its dis
       () => 'closed',
     );
     assert.equal(await Promise.race([refused, begun]), 'refused');
+    assertGolden('called by a member that knows the old data directory', reason);
     await again.close();
     assert.equal(await begun, 'closed', 'nobody waits for a replica that is closed');
   }));

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
+import { assertMentions } from '../support/message-assertions.js';
 import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
@@ -50,7 +51,7 @@ test('stale reads answer anywhere; minRevision waits until this replica has it, 
   assert.deepEqual(answer.kind === 'values' && answer.values, ['1']);
   const never = asker.ask(follower, readFrame(['a'], { stale: true, minRevision: revision + 100, deadlineMs: 300 }));
   assert.ok(never.kind === 'error' && never.error.code === 'ERAFT_READ_TIMEOUT');
-  assert.match(never.error.message, new RegExp(`replica ${follower} has not reached revision ${revision + 100}`));
+  assertMentions(never.error.message, follower, revision + 100);
   assert.equal(sim.node(follower).metrics().readsWaiting, 0);
 });
 

@@ -7,10 +7,14 @@ import { decodeError } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { entriesOf } from '../simulation/backup-file.js';
+import { goldenFile } from '../support/golden.js';
+import { maskNumbers } from '../support/message-assertions.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
 import { base64, of, place, until } from '../support/simulated/shards.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { ask, backup } from './backups.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const KEYS = [...'abcdefghijklmnopqrst'];
 /** Three of them make a part of a backup, as nothing in them comes again. */
@@ -111,7 +115,7 @@ test('a backup that has to wait names the shard', async () => {
     if (answer[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(answer));
     assert.equal(code, 'ERAFT_READ_TIMEOUT');
-    assert.match(message, /^shard \d+ does not answer/);
+    assertGolden('backup waits for a shard', maskNumbers(message));
     return;
   }
 });

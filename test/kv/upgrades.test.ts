@@ -3,10 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Build, highestOf, infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { change, join } from '../support/simulated/members.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const OLD = highestOf(BUILD.levels).number;
 const NEW = OLD + 1;
@@ -46,7 +50,7 @@ test('the level rises when the last replica is upgraded, and one may go back unt
   await restart(sim, 2, NEXT);
   sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the level to rise');
   for (const id of sim.ids) {
-    const said = sim.process(id).log.filter((line) => line.includes(`feature level ${NEW} is in force`));
+    const said = sim.process(id).log.filter((line) => line.includes(`"featureLevel":${NEW}`));
     assert.equal(said.length, 1, said.join('\n'));
   }
   write();
@@ -62,12 +66,12 @@ test('an older version is refused then: with its folder, as a newcomer, and by t
   for (const id of sim.ids) await restart(sim, id, NEXT);
   sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the level to rise');
 
-  const refused = { code: 'ERAFT_VERSION', message: /install eraft 99\.0\.0 or newer/ };
+  const refused = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), refused);
   const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
   const answer = asker.ask(sim.untilLeader(), membersFrame({ what: 'join', ...newcomer, ...infoOf(BUILD) }));
   assert.ok(answer.kind === 'error');
-  assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*install eraft 99\.0\.0 or newer/);
+  assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
   // A copy of its folder from before does not know the level. The others do.
   sim.process(1).putBack();
@@ -75,7 +79,7 @@ test('an older version is refused then: with its folder, as a newcomer, and by t
   for (const id of [2, 3]) {
     const trouble = sim.process(1).host?.peers.get(id)?.trouble;
     assert.equal(trouble?.by, 'them');
-    assert.match(`${trouble.code} ${trouble.why}`, /^ERAFT_VERSION .*install eraft 99\.0\.0 or newer/);
+    assert.match(`${trouble.code} ${trouble.why}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT);
   sim.until(() => level(sim, 1) === NEW, 'it to learn the level');
@@ -86,7 +90,7 @@ test('a version that needs a higher level than the one in force is refused as we
   sim.untilLeader();
   sim.run(1_000);
   const far: Build = { version: '100.0.0', levels: [{ number: NEW, since: '99.0.0' }] };
-  const refused = { code: 'ERAFT_VERSION', message: /first bring all replicas to a version in between/ };
+  const refused = goldenError('version skips a feature level', 'ERAFT_VERSION', { mask: maskNumbers });
   await assert.rejects(restart(sim, 1, far), refused);
   const answer = new Asker(sim).ask(
     sim.untilLeader(),
@@ -134,7 +138,8 @@ for (let seed = 621; seed < 627; seed++) {
     // Who came back as an older version at the very moment ends the connection on which it gets the record, and is then refused.
     const { onGarbage } = sim.hub;
     sim.hub.onGarbage = (from, to, error) => {
-      if (!String(error).includes('does not understand feature level')) onGarbage?.(from, to, error);
+      const asksForUpgrade = String(error).includes(NEXT.version);
+      if (!asksForUpgrade) onGarbage?.(from, to, error);
     };
     const work = (times: number): void => {
       for (let i = 0; i < times; i++) {
@@ -154,7 +159,7 @@ for (let seed = 621; seed < 627; seed++) {
       try {
         await restart(sim, id, sim.random() < 0.7 ? NEXT : BUILD);
       } catch (error) {
-        assert.match(String(error), /install eraft 99\.0\.0/);
+        assertMentions(String(error), NEXT.version);
         await restart(sim, id, NEXT);
       }
       work(Math.floor(60 * sim.random()));

@@ -5,7 +5,10 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type Append, HEALTH, InvariantError, type Message, type ReplicaId } from '../../ts/raft/index.js';
 import { fc } from '../support/fast-check.js';
+import { goldenFile } from '../support/golden.js';
 import { Cluster, diskWith, ENTRY_BYTES } from './harness.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const small = fc.nat({ max: 9 });
 const any = fc.oneof({ weight: 6, arbitrary: small }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
@@ -122,20 +125,20 @@ describe('what is objected to', () => {
 
   test('a second leader of a term: to the leader, to its followers, and to one that led it before', () => {
     const cluster = led();
-    assert.match(cluster.node(1).objection(beat(3, 1, 1)), /which this replica has led/);
-    assert.match(cluster.node(2).objection(beat(3, 2, 1)), /whose leader is 1/);
+    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
+    assertGolden('heartbeat from a second leader', cluster.node(2).objection(beat(3, 2, 1)));
     assert.throws(() => cluster.node(2).step(beat(3, 2, 1)), InvariantError, 'or it would end the replica');
     cluster.depose(1);
-    assert.match(cluster.node(1).objection(beat(3, 1, 1)), /which this replica has led/);
+    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
     assert.equal(cluster.node(1).objection(beat(3, 1, 2)), '');
   });
 
   test('an acknowledgement of what was never sent, a round that was never asked, a session that never began', () => {
     const node = led().node(1);
     assert.equal(node.objection(alive({})), '');
-    assert.match(node.objection(alive({ index: 2 })), /index 2, the last one sent is 1/);
-    assert.match(node.objection(alive({ round: 1 })), /read round 1/);
-    assert.match(node.objection(alive({ session: 9 })), /session 9/);
+    assertGolden('acknowledgement of an unsent index', node.objection(alive({ index: 2 })));
+    assertGolden('reply to an unknown read round', node.objection(alive({ round: 1 })));
+    assertGolden('reply in an unknown session', node.objection(alive({ session: 9 })));
   });
 
   test('a follower that was told numbers in the name of its leader follows again when the connection has ended', () => {

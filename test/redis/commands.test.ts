@@ -2,8 +2,13 @@
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/redis/dispatch.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenReplies } from '../support/message-assertions.js';
 import { doorTest, heard, typed } from '../support/redis.js';
 import { readText } from '../support/sources.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenReply = goldenReplies(assertGolden);
 
 const ANSWERS = [
   ['set a 1 nx; set a 2 nx; set a 3 xx get; set b 1 xx; get a', '+OK $-1 $1 1 $-1 $1 3'],
@@ -16,7 +21,6 @@ const ANSWERS = [
   ['incrbyfloat a 0.1; incrbyfloat a 0.2', '$3 0.1 $3 0.3'],
   ['mset a 1 b 2; msetnx b 3 c 3; mget a c b; del a a b c', '+OK :0 *3 $1 1 $-1 $1 2 :2'],
   ['append a xyz; setrange a 1 Y; getrange a -2 -1; rename a b; copy b c; getdel c', ':3 :3 $2 Yz +OK :1 $3 xYz'],
-  ['mset a 1 "" 2; get ""; dbsize', '-ERR the key is empty $-1 :0'],
   [
     'multi; set a x; incr a; ping; keys *; exec',
     `+OK${' +QUEUED'.repeat(4)} *4 +OK -ERR value is not an integer or out of range +PONG *1 $1 a`,
@@ -31,6 +35,9 @@ const ANSWERS = [
 doorTest('commands answer as those of Redis do', async ({ port, store, redis, metrics }) => {
   for (const [lines, replies] of ANSWERS)
     assert.equal(await typed(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
+  const emptyKey = await typed(port, 'flushall', 'mset a 1 "" 2', 'get ""', 'dbsize');
+  assert.match(emptyKey, /^\+OK -ERR .* \$-1 :0$/);
+  assertGolden('empty key', emptyKey);
   assert.match(
     await typed(port, 'hello 3', 'get a', 'getdel a', 'subscribe c', 'get a'),
     /^%7 .* _ _ >3 \$9 subscribe \$1 c :1 _$/,
@@ -82,7 +89,8 @@ doorTest('the largest values pass, also more than one frame holds', async ({ red
     redis.incr('n'),
   ]);
   assert.ok([...values, ...(await redis.mget(keys))].every((value) => value === large));
-  for (const value of [`${large}x`, large.repeat(5)]) await assert.rejects(redis.set('a', value), /exceeds maximum/);
+  await assert.rejects(redis.set('a', `${large}x`), goldenReply('value too large', 'ERR'));
+  await assert.rejects(redis.set('a', large.repeat(5)), goldenReply('request too large', 'ERR'));
   assert.equal(await redis.strlen('a'), MiB);
 });
 
@@ -185,6 +193,6 @@ doorTest(
     await redis.eval(dated, 0);
     assert.equal(await redis.dbsize(), 2);
     const pairs = Array.from({ length: 17_000 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
-    await assert.rejects(redis.mset(pairs.flat()), /CROSSSLOT more than 16000 keys/);
+    await assert.rejects(redis.mset(pairs.flat()), goldenReply('too many keys in several shards', 'CROSSSLOT'));
   },
 );

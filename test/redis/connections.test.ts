@@ -10,7 +10,11 @@ import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
 import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenReplies } from '../support/message-assertions.js';
 import { doorTest, HOST, heard, typed } from '../support/redis.js';
+
+const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 function read(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Words[]];
@@ -92,7 +96,7 @@ doorTest(
 doorTest('others are served while a message is compared with costly patterns', async ({ redis, another }) => {
   const [subscriber, other, channel] = [another(), another(), 'a'.repeat(4_096)];
   await other.ping();
-  await assert.rejects(other.subscribe(channel.repeat(2)), /exceeds/);
+  await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
   await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
   const [first, all] = [heard(subscriber, 1), heard(subscriber, 4)];
   const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);

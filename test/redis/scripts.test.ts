@@ -1,8 +1,12 @@
 // Scripts: what they can do, where they are ended, and that all replicas agree.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../support/golden.js';
+import { goldenReplies } from '../support/message-assertions.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 import { doorTest, HOST, heard, typed } from '../support/redis.js';
+
+const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
   ['KEYS[1], ARGV[1], 3.9, true, false, {ok = "fine"}, nil, 1', ['k', 'v', 3, 1, null, 'fine']],
@@ -32,6 +36,8 @@ doorTest('scripts have the library that they know from Redis', async ({ redis })
   assert.deepEqual(await redis.eval('return {("a"):upper(), rawget(_G, "left")}', 0), ['A']);
 });
 
+const OVER_BUDGET = goldenReply('script over its budget', 'ERR');
+
 const ENDLESS = [
   'while true do end',
   'while true do pcall(function() while true do end end) end',
@@ -53,7 +59,7 @@ doorTest('a script that does not end is ended, and has done nothing', async ({ r
   for (const source of ENDLESS)
     await assert.rejects(
       redis.eval(`redis.call("incr", "n") redis.call("publish", "c", "undone") ${source}`, 0),
-      /too many instructions/,
+      OVER_BUDGET,
       source,
     );
   assert.equal(await redis.eval('redis.call("publish", "c", "done") return redis.call("incr", "n")', 0), 1);
@@ -72,13 +78,12 @@ const LABORIOUS = [
 ];
 
 doorTest('a script pays for the work within its instructions, and for no other', async ({ redis }) => {
-  for (const source of LABORIOUS)
-    await assert.rejects(redis.eval(source, 0), /too many instructions/, source.slice(0, 99));
+  for (const source of LABORIOUS) await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
   // Of such strings, Lua hashes every second byte.
   const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
-  await assert.rejects(redis.eval('return 1', 0, ...colliding), /too many instructions/);
+  await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
   const messages = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
-  await assert.rejects(redis.eval(messages, 1, 'k'.repeat(4_096)), /too many instructions/);
+  await assert.rejects(redis.eval(messages, 1, 'k'.repeat(4_096)), OVER_BUDGET);
   assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
 });
 
@@ -86,7 +91,7 @@ doorTest('a script costs the same, whether it is compiled or was kept', async ({
   // The budget is enough for compiling it once.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;
   assert.equal(await redis.eval(source, 0), 1);
-  await assert.rejects(redis.multi().eval(source, 0).eval(source, 0).exec(), /too many instructions/);
+  await assert.rejects(redis.multi().eval(source, 0).eval(source, 0).exec(), OVER_BUDGET);
 });
 
 /** Writes all by which two interpreters could differ. */

@@ -1,7 +1,11 @@
 // Locks: clients and nodes that ship, in virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { ShardedStore } from '../support/simulated/sharded-store.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('waiters are served in order and at once, through a split and a power failure', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 3, splits: '' });
@@ -70,6 +74,9 @@ test('who gives up waiting, or closes its client, is in the way of nobody', asyn
 test('a time to live that is too short for the cluster is an error, and keeps the lock from nobody', async () => {
   await using store = await ShardedStore.open({ seed: 4, nodes: 3, splits: '' });
   store.sim.hub.weather = () => ({ delays: [30], inOrder: true });
-  await assert.rejects(store.wait(store.text.lock('m', { ttlMs: 100 })), /Give a ttlMs/);
+  await assert.rejects(
+    store.wait(store.text.lock('m', { ttlMs: 100 })),
+    goldenError('ttlMs too short', 'ERAFT_UNAVAILABLE', { mentions: ['ttlMs'], mask: maskNumbers }),
+  );
   await store.wait(store.text.lock('m', { wait: false }));
 });

@@ -4,8 +4,12 @@ import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { Watch } from '../../ts/client/key-value.js';
 import { NativeStateMachine } from '../../ts/storage/state-machine.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors } from '../support/message-assertions.js';
 import { seededTest, seeds } from '../support/seeds.js';
 import { KEYS, ShardedStore } from '../support/simulated/sharded-store.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Fills until the store is closed. */
 function listen(watch: Watch<string, string>): string[] {
@@ -159,9 +163,11 @@ test('a watch goes on while the disk of any one node stands still', async () => 
 test('a storage that fails under the timer of expiry ends its replica, not the process', async (t) => {
   await using store = await ShardedStore.open({ seed: 11, nodes: 1, splits: '' });
   await store.wait(store.text.put('k', '', { ttlMs: 100 }));
-  t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('the log cannot be written'));
+  t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('injected failure'));
   await store.pass(1_000);
-  assert.match(store.sim.process(1).failed?.message ?? '', /has stopped: the log cannot be written/);
+  const { failed } = store.sim.process(1);
+  assert.equal(failed?.code, 'ERAFT_FAILED');
+  assertMentions(failed.message, 'injected failure');
 });
 
 test('a watch leaves a node that is cut off from the others', async () => {
@@ -185,7 +191,10 @@ test('a watch leaves a node that is cut off from the others', async () => {
 for (const nodes of [1, 3]) {
   test(`a leader of ${nodes} that stops in order gives keys no time back`, async () => {
     await using store = await ShardedStore.open({ seed: 8, nodes, splits: '' });
-    await assert.rejects(store.text.put('k', '', { ttl: 5_000 } as object), /no option "ttl"; keys expire by ttlMs/);
+    await assert.rejects(
+      store.text.put('k', '', { ttl: 5_000 } as object),
+      goldenError('ttl instead of ttlMs', TypeError, { mentions: ['ttl', 'ttlMs'] }),
+    );
     await store.wait(store.text.put('k', '', { ttlMs: 9_000 }));
     await store.pass(8_000);
     const leader = store.sim.leader();

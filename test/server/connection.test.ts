@@ -7,8 +7,11 @@ import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame
 import { ITEM_BYTES } from '../../ts/server/held.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_MS } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS, http, Messages, raw } from '../support/http.js';
 import { CLUSTER, FakeReplica, HELLO, work } from './fake-replica.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 async function nextError(client: Messages): Promise<[string, number]> {
   const frame = await client.next();
@@ -278,7 +281,9 @@ for (const kind of FRONTS) {
         assert.deepEqual(await nextError(client), ['ERAFT_UNAVAILABLE', 2]);
         replica.held[0]?.answer();
         assert.equal(await nextAnswer(client), 1);
-        assert.deepEqual(await client.closed(), { code: 1001, reason: 'this server is closing' });
+        const { code, reason } = await client.closed();
+        assert.equal(code, 1001);
+        assertGolden('close reason at shutdown', reason);
         await closing;
       });
     });

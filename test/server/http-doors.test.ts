@@ -4,8 +4,11 @@ import { once } from 'node:events';
 import { describe, test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { TEST_MS } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS, http, httpJson, raw } from '../support/http.js';
 import { withServed } from '../support/served-replica.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 interface Failure {
   readonly code: string;
@@ -96,7 +99,9 @@ for (const kind of FRONTS) {
           unread.write('GET /v1/scan HTTP/1.1\r\nHost: localhost\r\n\r\n');
           let refused = await http(port, '/v1/scan?limit=1&keysOnly');
           while (refused.status !== 429) refused = await http(port, '/v1/scan?limit=1&keysOnly');
-          assert.match(refused.body.toString(), /1 scans and snapshots are being sent/);
+          const { code, message } = JSON.parse(refused.body.toString());
+          assert.equal(code, 'ERAFT_OVERLOADED');
+          assertGolden('too many downloads', message);
           assert.equal((await http(port, '/v1/kv/k1')).status, 200);
           unread.destroy();
           while ((await http(port, '/v1/scan?limit=1&keysOnly')).status !== 200);

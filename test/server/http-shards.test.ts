@@ -4,8 +4,11 @@ import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { TEST_MS } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS, httpJson } from '../support/http.js';
 import { withServed } from '../support/served-replica.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 interface Told {
   readonly number: number;
@@ -70,24 +73,24 @@ for (const kind of FRONTS) {
 
     test('what cannot be is refused, and says why', () =>
       withServed(kind, async ({ server: { port } }) => {
-        const wrong: readonly (readonly [string, string, RegExp])[] = [
-          ['GET', 'at=7', /configuration 7 is not kept/],
-          ['GET', 'at=0', /at must be a whole number/],
-          ['POST', 'op=join', /op must be split, move, lead, release, replicas or limits/],
-          ['POST', 'op=split', /the parameter key is missing/],
-          ['POST', 'op=move&id=1', /the parameter nodes is missing/],
-          ['POST', 'op=move&id=1&nodes=1,b', /each of nodes must be a whole number/],
-          ['POST', 'op=move&id=1&nodes=9', /there is no node 9/],
-          ['POST', 'op=move&id=1&nodes=1', /never split/],
-          ['POST', 'op=lead&id=1&node=1', /never split/],
-          ['POST', 'op=release&id=9', /there is no shard 9/],
-          ['POST', 'op=replicas&count=2', /count must be odd/],
+        const wrong: readonly (readonly [string, string])[] = [
+          ['GET', 'at=7'],
+          ['GET', 'at=0'],
+          ['POST', 'op=join'],
+          ['POST', 'op=split'],
+          ['POST', 'op=move&id=1'],
+          ['POST', 'op=move&id=1&nodes=1,b'],
+          ['POST', 'op=move&id=1&nodes=9'],
+          ['POST', 'op=move&id=1&nodes=1'],
+          ['POST', 'op=lead&id=1&node=1'],
+          ['POST', 'op=release&id=9'],
+          ['POST', 'op=replicas&count=2'],
         ];
-        for (const [method, query, why] of wrong) {
+        for (const [method, query] of wrong) {
           const path = `/v1/cluster/shards?${query}`;
           const { status, json } = await httpJson<Told & { message: string }>(port, path, { method });
           assert.deepEqual([status, json.code, json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied'], query);
-          assert.match(json.message, why);
+          assertGolden(`${method} ${query}`, json.message);
         }
       }));
   });

@@ -5,8 +5,11 @@ import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
+import { goldenFile } from '../support/golden.js';
 import { FRONTS, http, httpJson } from '../support/http.js';
 import { withServed } from '../support/served-replica.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 interface Failure {
   readonly code: string;
@@ -18,6 +21,16 @@ interface Failure {
 }
 
 const utf8 = (text: string): Buffer => Buffer.from(text);
+
+/** V8's message for invalid JSON, which differs between versions of Node. */
+function jsonSyntaxError(text: string): string {
+  try {
+    JSON.parse(text);
+  } catch (error) {
+    return (error as Error).message;
+  }
+  return assert.fail(`${text} is valid JSON`);
+}
 
 for (const kind of FRONTS) {
   describe(`HTTP on ${kind}`, { timeout: TEST_MS }, () => {
@@ -124,21 +137,21 @@ for (const kind of FRONTS) {
           { index: 2, current: null },
         ]);
         assert.equal((await http(port, '/v1/kv/a')).status, 200);
-        for (const [body, what] of [
-          ['{', /not JSON/],
-          ['[]', /must be an object/],
-          [{ ops: [] }, /at least one/],
-          [{ ops: [{ put: 'a' }] }, /ops\[0\]\.value/],
-          [{ ops: [{ put: 'a', delete: 'a', value: '' }] }, /one of/],
-          [{ ops: [{ delete: 'a' }], if: [] }, /unknown field "if"/],
-          [{ ops: [{ delete: { base64: '?' } }] }, /base64/],
-          [{ ops: [{ delete: 'a' }], when: [{ key: 'a' }] }, /when\[0\]/],
-          [{ ops: [{ delete: '\ud800' }] }, /surrogate/],
-          [{ ops: [{ increment: 'a', by: 1.5 }] }, /whole number/],
+        for (const [body, label] of [
+          ['{', 'invalid JSON'],
+          ['[]', 'array as the body'],
+          [{ ops: [] }, 'no operations'],
+          [{ ops: [{ put: 'a' }] }, 'put without a value'],
+          [{ ops: [{ put: 'a', delete: 'a', value: '' }] }, 'two operations in one'],
+          [{ ops: [{ delete: 'a' }], if: [] }, 'unknown field'],
+          [{ ops: [{ delete: { base64: '?' } }] }, 'invalid base64'],
+          [{ ops: [{ delete: 'a' }], when: [{ key: 'a' }] }, 'empty condition'],
+          [{ ops: [{ delete: '\ud800' }] }, 'lone surrogate'],
+          [{ ops: [{ increment: 'a', by: 1.5 }] }, 'fractional increment'],
         ] as const) {
           const bad = await transact(body);
           assert.deepEqual([bad.status, bad.json.code, bad.json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied']);
-          assert.match(bad.json.message, what);
+          assertGolden(`transaction: ${label}`, bad.json.message.replace(jsonSyntaxError('{'), '<syntax error>'));
         }
       }));
 

@@ -4,8 +4,13 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { forgetMemory, limitMemory, rotMemory, type Storage, type StorageOptions } from '../../ts/storage/index.js';
+import { goldenFile } from '../support/golden.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { folder, GROUP, Held, puts } from '../support/storage.js';
 import { refused } from './refused.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 const simulated = (
   memory: string,
@@ -44,7 +49,7 @@ test('a flipped bit in acknowledged entries is damage, named and left alone', as
   const at = damaged.indexOf('value-7');
   damaged[at] = (damaged[at] ?? 0) ^ 1;
   writeFileSync(segment, damaged);
-  await assert.rejects(Held.open({ dir }), refused('ERAFT_DATA_DAMAGED', /do not delete anything/));
+  await assert.rejects(Held.open({ dir }), goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
   assert.deepEqual(readFileSync(segment), damaged, 'nothing was repaired behind our back');
   writeFileSync(segment, before);
   const held = await Held.open({ dir });
@@ -58,14 +63,14 @@ test('a damaged store is refused', async (t) => {
   const store = join(dir, 'store');
   const manifest = readdirSync(store).find((name) => name.startsWith('MANIFEST')) ?? '';
   writeFileSync(join(store, manifest), 'no manifest');
-  await assert.rejects(Held.open({ dir }), refused('ERAFT_DATA_DAMAGED', /store/));
+  await assert.rejects(Held.open({ dir }), goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
 test('an emptied log under a store that has lived is refused', async (t) => {
   const dir = folder(t);
   await filled(dir);
   rmSync(join(dir, 'log'), { recursive: true });
-  await assert.rejects(Held.open({ dir }), refused('ERAFT_DATA_DAMAGED', /log is gone/));
+  await assert.rejects(Held.open({ dir }), goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
 test('lost power keeps what was reported durable, and only that is promised', async () => {
@@ -99,7 +104,7 @@ test('a failed write or sync ends the storage, with the reason; it is never retr
   settle(held.storage);
   assert.equal(held.storage.poll().failed, 48);
   assert.equal(held.storage.poll().durable, 1);
-  assert.match(held.storage.failure()?.message ?? '', /this replica has stopped/);
+  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(held.storage.failure());
   assert.throws(() => held.submit(puts({ a: '3' })), refused('ERAFT_FAILED'));
   assert.throws(() => held.storage.machine.apply(GROUP, 1, true, true), refused('ERAFT_FAILED'));
   held.storage.crash(1);
@@ -159,10 +164,13 @@ test('the controls of a disk in memory: size, rot, what is durable, and a digest
   settle(storage);
   assert.equal(storage.machine.flushed(GROUP), 5);
 
-  assert.throws(() => rotMemory('controls', 1), refused('ERAFT_DATA_LOCKED', /open/));
+  assert.throws(() => rotMemory('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
   await held.close();
   assert.match(rotMemory('controls', 1), /\/data\/log\/0000000000000001\.log/);
-  await assert.rejects(Held.open(simulated('controls', 2)), refused('ERAFT_DATA_DAMAGED', /do not delete/));
+  await assert.rejects(
+    Held.open(simulated('controls', 2)),
+    goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+  );
   forgetMemory('controls');
   assert.equal(rotMemory('controls', 1), '');
 });
@@ -184,7 +192,8 @@ test('a damaged log opens for repair, and stays damaged until it is said to be w
     const [group] = held.storage.groups();
     assert.ok(group?.damaged);
     const { description, ...told } = group.damaged;
-    assert.match(description, new RegExp(`${name}.* does not verify`));
+    assertMentions(description, name);
+    assertGolden('description of the damage', maskNumbers(description));
     assert.deepEqual(told, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
     if (!repair) held.storage.setRepaired(GROUP);

@@ -8,8 +8,12 @@ import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { MiB } from '../../ts/base/limits.js';
 import { openStorage, type Storage } from '../../ts/storage/index.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
 import { folder, Held, puts, SMALL } from '../support/storage.js';
 import { refused } from './refused.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 
@@ -47,7 +51,10 @@ test('the defaults open, and close twice', async (t) => {
 test('two openers in one process, and two that race', async (t) => {
   const dir = folder(t);
   const first = await open(dir);
-  await assert.rejects(open(dir), refused('ERAFT_DATA_LOCKED', new RegExp(`this process \\(pid ${process.pid}\\)`)));
+  await assert.rejects(
+    open(dir),
+    goldenError('locked by this process', 'ERAFT_DATA_LOCKED', { mentions: [process.pid], mask: maskNumbers }),
+  );
   await first.close();
   const outcomes = await Promise.allSettled([open(dir), open(dir), open(dir)]);
   const opened = outcomes.filter((each) => each.status === 'fulfilled');
@@ -64,7 +71,7 @@ test('two openers in two processes', async (t) => {
   await once(child.stdout, 'data');
   await assert.rejects(
     open(dir),
-    refused('ERAFT_DATA_LOCKED', new RegExp(`another eraft is using it \\(pid ${child.pid}\\)`)),
+    goldenError('locked by another process', 'ERAFT_DATA_LOCKED', { mentions: [`${child.pid}`], mask: maskNumbers }),
   );
   child.stdin.write('end\n');
   const [code] = await once(child, 'exit');
@@ -85,8 +92,11 @@ test('the folder of another cluster or replica, and of nobody', async (t) => {
   const dir = folder(t);
   const founders = '00112233445566778899aabbccddeeff';
   await (await open(dir, 1, founders)).close();
-  await assert.rejects(open(dir, 2, founders), refused('ERAFT_DATA_MISMATCH', /replica 1/));
-  await assert.rejects(open(dir, 1, `f${founders.slice(1)}`), refused('ERAFT_DATA_MISMATCH', /another cluster/));
+  await assert.rejects(open(dir, 2, founders), goldenError('directory of another replica', 'ERAFT_DATA_MISMATCH'));
+  await assert.rejects(
+    open(dir, 1, `f${founders.slice(1)}`),
+    goldenError('directory of another cluster', 'ERAFT_DATA_MISMATCH'),
+  );
   const alone = await open(dir);
   assert.equal(alone.identity.founders, founders);
   await alone.close();
@@ -97,7 +107,7 @@ test('the folder of another cluster or replica, and of nobody', async (t) => {
 test('options that cannot be are refused with the reason', async (t) => {
   const dir = folder(t);
   const wrong = { dir, replica: 1, founders: '', ...SMALL, onProgress: () => undefined };
-  await assert.rejects(openStorage({ ...wrong, founders: 'abc' }), refused('ERAFT_CONFIG', /32 hexadecimal/));
+  await assert.rejects(openStorage({ ...wrong, founders: 'abc' }), refused('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...wrong, segmentBytes: 5000 }), refused('ERAFT_CONFIG', /4096/));
   await assert.rejects(openStorage({ ...wrong, entropy: 'x' }), refused('ERAFT_CONFIG', /entropy/));
   await assert.rejects(openStorage({ ...wrong, tailBytes: -1 }), refused('ERAFT_BAD_REQUEST', /tailBytes/));

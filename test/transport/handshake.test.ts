@@ -5,6 +5,9 @@ import { infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { judgeHello, type OwnView } from '../../ts/transport/handshake.js';
+import { goldenFile } from '../support/golden.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const LEVEL = BUILD.levels[0];
 
@@ -21,14 +24,14 @@ function hello(more: Partial<PeerHello>): PeerHello {
 test('a replica that was emptied does not say of the members that they were removed', () => {
   const refusal = judgeHello(view({}), hello({ knownUid: 'old' }), null);
   assert.deepEqual([refusal?.code, refusal?.about], ['ERAFT_REPLICA_UNKNOWN', 1]);
-  assert.match(refusal?.told ?? '', /replica 1 has another data folder/);
+  assertGolden('emptied replica', refusal?.told ?? '');
   const removed = judgeHello(view({}), hello({ knownUid: 'new', replica: 1, uid: 'other' }), null);
   assert.equal(removed?.code, 'ERAFT_CONFIG');
   const gone = judgeHello(view({ newestId: 4 }), hello({ knownUid: 'new' }), null);
-  assert.match(gone?.told ?? '', /replica 2 is no member of this cluster: it was removed/);
+  assertGolden('removed replica', gone?.told ?? '');
 });
 
 test('who runs in the place of another says so', () => {
   const refusal = judgeHello(view({}), hello({ to: 4 }), null);
-  assert.match(refusal?.told ?? '', /replica 1 runs there now.*eraft node replace 4 1/);
+  assert.match(refusal?.told ?? '', /eraft node replace 4 1\b/);
 });

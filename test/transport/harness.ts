@@ -125,13 +125,16 @@ export class NotingHost implements NetworkHost {
 
 export class NotingLogger implements Logger {
   readonly lines: string[] = [];
+  /** The `event` fields of warnings. */
+  readonly events: unknown[] = [];
   /** Pauses before attempts to dial a peer; ms. */
   readonly retries: number[] = [];
   debug(_: string, { retryMs }: Record<string, unknown> = {}): void {
     if (typeof retryMs === 'number') this.retries.push(retryMs);
   }
   info(): void {}
-  warn(message: string): void {
+  warn(message: string, { event }: Record<string, unknown> = {}): void {
+    if (event !== undefined) this.events.push(event);
     this.lines.push(message);
   }
   error(message: string): void {

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
-import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
-import { encodePeerHello, PEER_HELLO_BYTES_MAX } from '../../ts/proto/peer-hello.js';
+import { encodeForward, encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { decodePeerRefusal, encodePeerHello, PEER_HELLO_BYTES_MAX } from '../../ts/proto/peer-hello.js';
 import type { Trouble } from '../../ts/transport/trouble.js';
 import { CLUSTER, closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire } from './harness.js';
 
@@ -34,12 +34,17 @@ test('a stranger is told no cluster id and no uid, and its connection is gone al
   const a = place(1);
   a.host.members.set(2, uidOf(2));
   await a.network.start(a.host);
-  const guesses = [{ cluster: 'd'.repeat(32) }, { uid: uidOf(9) }, { knownUid: uidOf(9) }];
-  for (const guess of guesses) {
+  const guesses = [
+    [{ cluster: 'd'.repeat(32) }, 'ERAFT_WRONG_CLUSTER'],
+    [{ uid: uidOf(9) }, 'ERAFT_REPLICA_UNKNOWN'],
+    [{ knownUid: uidOf(9) }, 'ERAFT_REPLICA_UNKNOWN'],
+  ] as const;
+  for (const [guess, code] of guesses) {
     const socket = await dial(a.network);
     socket.write(helloOf(new NotingHost(2, guess)));
-    const told = (await all(socket)).toString('latin1');
-    assert.match(told, /data folder|another cluster/);
+    const received = await all(socket);
+    assert.equal(decodePeerRefusal(received.subarray(PEER_PREFIX_BYTES)).code, code);
+    const told = received.toString('latin1');
     for (const secret of [CLUSTER, uidOf(1), uidOf(2), 'client-1']) assert.ok(!told.includes(secret), told);
     for (const uid of [uidOf(1), uidOf(2)]) {
       const bytes = Buffer.from(uid, 'hex').reverse().toString('latin1');
@@ -162,6 +167,6 @@ test('a name that does not resolve yet is waited for, for a peer and for the own
   const trouble = await a.host.until(
     (n) => n.what === 'trouble' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).why),
   );
-  assert.match((trouble.value as Trouble).why, /nobody\.invalid:2470 cannot be reached: the name/);
+  assert.match((trouble.value as Trouble).why, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);
 });

@@ -157,7 +157,7 @@ test('garbage from the side that sends is counted, logged once, and the connecti
   while (connections < 4) await once(server, 'connection');
   const counters = a.network.counters().find((c) => c.id === 2);
   assert.ok((counters?.garbage ?? 0) >= 1);
-  assert.equal(a.logger.lines.filter((line) => line.includes('not eraft')).length, 1);
+  assert.equal(a.logger.events.filter((event) => event === 'invalid-frame').length, 1);
   await closeAll(a);
   server.close();
 });

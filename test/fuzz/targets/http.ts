@@ -14,6 +14,16 @@ import { A, ID, jsonOf, M, NONE, textOf, UID, Z } from './forms.js';
 
 const TRAIL = { cluster: ID, group: 2, position: 5, first: A, end: Z, unsent: NONE };
 
+/** The two errors that `decodeCursor` throws on purpose. Any other TypeError or RangeError is a defect. */
+const CURSOR_REFUSALS = ['', encodeCursor([{ ...TRAIL, end: M }])].map((cursor) => {
+  try {
+    decodeCursor(cursor, TRAIL);
+  } catch (error) {
+    return String(error);
+  }
+  return assert.fail(`decodeCursor accepted "${cursor}"`);
+});
+
 function withJsonBytes(fields: object): object {
   return Object.fromEntries(
     Object.entries(fields).map(([name, value]) => [name, value instanceof Uint8Array ? jsonBytes(value) : value]),
@@ -87,7 +97,7 @@ export const HTTP: Target = {
       ],
     ].map(encodeCursor),
     decode: (text) => decodeCursor(textOf(text), TRAIL),
-    isRefusal: (error) => /^(TypeError: cursor must|RangeError: the cursor)/.test(String(error)),
+    isRefusal: (error) => CURSOR_REFUSALS.includes(String(error)),
     encode: encodeCursor,
     check(trails, text) {
       assert.equal(shardsIn(textOf(text)), trails.length);

@@ -6,7 +6,11 @@ import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitLines } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
 import { seededBytes } from '../../support/seeds.js';
+import { goldenFile } from '../../support/golden.js';
+import { assertMentions, maskNumbers } from '../../support/message-assertions.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
@@ -18,6 +22,7 @@ function open(seed: number, nodes: number, more: Partial<ReplicaOptions> = {}): 
 }
 
 const numbered = (i: number): string => String(i).padStart(6, '0');
+const sortedLines = (text: string): string => text.split('\n').sort().join('\n');
 const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
 
 async function fill(store: ShardedStore, prefix: string, mib: number, ttlMs?: number): Promise<void> {
@@ -119,10 +124,10 @@ test('a shard that was placed by hand stays whole until it is released, and one 
   await store.wait(store.client.put('z', new Uint8Array(MiB)));
   await store.wait(store.cluster.setSplitLimits({ size: MiB }));
   assert.equal((await shardsOf(store)).length, 2);
-  assert.match(await remarksOf(store), /^shard 2 is over 1.0 MiB, and is not split: it was placed by hand/m);
+  assertGolden('placed by hand', sortedLines(await remarksOf(store)));
   await store.wait(store.cluster.release(2));
   assert.equal((await shardsOf(store)).length, 3);
-  assert.match(await remarksOf(store), /^shard 3 .*one value.*$/);
+  assertGolden('one large value', await remarksOf(store));
 });
 
 test('a middle that was found before another split is not used', async () => {
@@ -149,7 +154,7 @@ test('load splits in its middle, once there is a node to spread it to', async ()
   const call = (i: number) =>
     i % 2 === 0 ? store.client.put(`hot/a${store.below(100)}`, 'v') : store.client.get(`hot/b${store.below(100)}`);
   await load(store, 2 * AFTER_MS, call);
-  assert.match(await remarksOf(store), /^the store is over 750 operations\/s, .*Add nodes$/);
+  assertGolden('too few nodes', await remarksOf(store));
   await store.join();
   await load(store, 3 * AFTER_MS, call);
   const shards = await shardsOf(store);
@@ -164,17 +169,18 @@ test('load that no boundary would part splits nothing, and the status says why f
   await store.wait(store.cluster.setSplitLimits({ load: 500 }));
   const { client } = store;
   const any = (): string => numbered(store.below(1_000));
-  const loads: [RegExp, number, (i: number) => Promise<unknown>][] = [
-    [/on one key/, 2, (i) => client.increment(i % 10 === 0 ? any() : numbered(500))],
-    [/moves along the keys/, 2, (i) => client.put(numbered(i), 'v')],
-    [/transactions would need both/, 2, () => client.transact([{ delete: any() }, { delete: any() }])],
-    [/^$/, 2, () => client.get(any(), { consistency: 'stale' })],
-    [/^$/, 0.5, () => client.put(any(), 'a short burst')],
+  const loads: [string | undefined, number, (i: number) => Promise<unknown>][] = [
+    ['load on one key', 2, (i) => client.increment(i % 10 === 0 ? any() : numbered(500))],
+    ['sequential load', 2, (i) => client.put(numbered(i), 'v')],
+    ['load of transactions', 2, () => client.transact([{ delete: any() }, { delete: any() }])],
+    [undefined, 2, () => client.get(any(), { consistency: 'stale' })],
+    [undefined, 0.5, () => client.put(any(), 'a short burst')],
   ];
-  for (const [why, times, call] of loads) {
+  for (const [label, times, call] of loads) {
     await load(store, times * AFTER_MS, call);
-    assert.match(await remarksOf(store), why);
-    assert.equal((await shardsOf(store)).length, 1, `${why}`);
+    if (label === undefined) assert.equal(await remarksOf(store), '');
+    else assertGolden(label, await remarksOf(store));
+    assert.equal((await shardsOf(store)).length, 1, label);
     assert.equal(await remarksOf(store), '');
   }
 });
@@ -186,7 +192,10 @@ test('load makes no more than four shards for each node, be it on keys that are 
   await store.wait(store.cluster.setSplitLimits({ load: 100 }));
   const read = () => store.client.get(numbered(store.below(1_000)));
   await load(store, 10 * AFTER_MS, () => Promise.all([read(), read(), read()]));
-  assert.match(await remarksOf(store), /load has made 8 shards already/);
+  const remarks = await remarksOf(store);
+  assertMentions(remarks, 8);
+  // How many shards are over the limit at this moment varies.
+  assertGolden('too many splits by load', [...new Set(maskNumbers(remarks).split('\n'))].join('\n'));
   assert.equal((await shardsOf(store)).length, 2 + 8);
 });
 
@@ -196,7 +205,7 @@ test('a store with one voter does not come to depend on its learner', async () =
   await fill(store, '', 1.2);
   await store.wait(store.cluster.setSplitLimits({ size: MiB }));
   assert.equal((await shardsOf(store)).length, 1);
-  assert.match(await remarksOf(store), /only a learner/);
+  assertGolden('one voter and a learner', await remarksOf(store));
 });
 
 test('a node that is being replaced gives away the shards that a first split has made meanwhile', async () => {

@@ -4,7 +4,11 @@ import { test } from 'node:test';
 import { statusTable } from '../../../ts/cli/commands/status.js';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import type { Client } from '../../../ts/client/client.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors } from '../../support/message-assertions.js';
 import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Each shard's nodes, by its id. */
 function homes({ shards }: Configuration): ReadonlyMap<number, readonly number[]> {
@@ -155,7 +159,10 @@ test('a chosen leader keeps its shards when others join, and a request that is r
   await using store = await ShardedStore.open({ seed: 4113, nodes: 3, splits: '36' });
   const chosen = (await store.query()).shards.map(({ id: shard }) => [
     store.cluster.lead(3, { shard }),
-    assert.rejects(store.cluster.lead(9, { shard }), /there is no node 9/),
+    assert.rejects(
+      store.cluster.lead(9, { shard }),
+      goldenError('unknown node', 'ERAFT_BAD_REQUEST', { mentions: [9] }),
+    ),
   ]);
   await store.wait(Promise.all(chosen.flat()));
   await store.join();
@@ -172,7 +179,7 @@ test('the status names a voter that is away, and its removal has a learner vote 
   await store.join();
   await store.crash(3);
   await store.pass(3_000);
-  assert.match(statusTable(await store.wait(store.client.status())), /replica 3 votes, and is away/);
+  assert.match(statusTable(await store.wait(store.client.status())), /eraft node remove 3\b/);
   const nodes = await store.wait(store.cluster.remove(3));
   assert.deepEqual(
     nodes.map(({ role }) => role),

@@ -7,6 +7,8 @@ import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
 import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { entriesOf } from '../../simulation/backup-file.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
 import { codeOf } from '../../support/simulated/frames.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { groupAt } from '../../support/simulated/shards.js';
@@ -25,6 +27,8 @@ import {
   threeShards,
   views,
 } from '../../support/simulated/snapshot-reads.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const shardOf = async (store: ShardedStore, n: number): Promise<number> => (await store.query()).shards[n - 1]?.id ?? 0;
 
@@ -165,7 +169,10 @@ test('keys that are lent to a dead shard make no other one pause', async () => {
   const stuck = both('after');
   await store.pass(200);
   const cuts = countSteps(store, 'drain');
-  await assert.rejects(store.wait(scanned(store.text, { lt: '3', timeoutMs: 4_000 })), /waits for one that does not/);
+  await assert.rejects(
+    store.wait(scanned(store.text, { lt: '3', timeoutMs: 4_000 })),
+    goldenError('scan blocked by a transaction with a dead shard', 'ERAFT_READ_TIMEOUT', { mask: maskNumbers }),
+  );
   assert.equal(cuts(), 0);
   await store.start(4, 5);
   await store.wait(stuck);
@@ -196,8 +203,11 @@ test('a dead shard is named, and makes no other one pause', async () => {
   await store.wait(store.cluster.move(dead, [3, 4, 5]));
   await store.crash(4, 5);
   const cuts = countSteps(store, 'drain');
-  const message = new RegExp(`shard ${dead} does not answer`);
-  await assert.rejects(store.wait(scanned(store.text, { timeoutMs: 4_000 })), { message });
+  const namesDeadShard = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
+    mentions: [dead],
+    mask: maskNumbers,
+  });
+  await assert.rejects(store.wait(scanned(store.text, { timeoutMs: 4_000 })), namesDeadShard);
   assert.equal(cuts(), 0);
   assert.deepEqual(await store.wait(scanned(store.text, { lt: '3' })), ['0', '0']);
 });

@@ -3,9 +3,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { infoOf } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
 import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { CUT } from './cut.js';
 import { Ledger } from './ledger.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('JoinLeave: three nodes join, the three first ones leave and are shut down: everything is there', async () => {
   await using store = await ShardedStore.open({ seed: 4211, nodes: 3 });
@@ -64,10 +68,10 @@ test('a removal that would leave no majority moves no shard', async () => {
   const onThree = async (): Promise<number> =>
     (await store.query()).shards.filter(({ nodes }) => nodes.includes(3)).length;
   const before = await onThree();
-  await assert.rejects(store.wait(store.cluster.remove(3, { timeoutMs: 6_000 })), {
-    code: 'ERAFT_TIMEOUT',
-    message: /a majority must run, and replica 4, 5 does not/,
-  });
+  await assert.rejects(
+    store.wait(store.cluster.remove(3, { timeoutMs: 6_000 })),
+    goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
+  );
   assert.equal(await onThree(), before);
 });
 

@@ -6,7 +6,11 @@ import { LocalLink } from '../../../ts/client/local-link.js';
 import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { goldenFile } from '../../support/golden.js';
+import { maskNumbers } from '../../support/message-assertions.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 const SPLITS = '369';
 
@@ -86,7 +90,7 @@ test('a node that waits for others before it takes part knows the shards that ar
   const starts = shards.filter(isLed).map(({ start }) => Buffer.from(start).toString() || '0');
   assert.notEqual(starts.length, 0);
   for (const digit of starts) await store.wait(cluster.split(`${digit}5`));
-  assert.match(problem(), /has to hear from/);
+  assertGolden('older copy waits for a peer', maskNumbers(problem()));
   await store.pass(5_000);
   await store.start(away);
   await store.until(() => problem() === '', 'the node to take part');

@@ -1,8 +1,13 @@
 // MIT 6.824, part 4B, second challenge: what a change does not concern is served meanwhile, and what has arrived is served at once.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { goldenFile } from '../../support/golden.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../../support/message-assertions.js';
 import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const goldenError = goldenErrors(assertGolden);
 
 const o = { timeoutMs: PATIENCE_MS };
 const [LOST, KEPT] = [KEYS.slice(0, 5), KEYS.slice(5)];
@@ -66,7 +71,10 @@ test('without a majority of the voters a node is ready while any shard is led, a
   const { service } = store.sim.node(4);
   assert.deepEqual([service.leader.id, service.isLed], [0, true]);
   assert.deepEqual([service.isLeaderless('0'), service.isLeaderless('9')], [true, false]);
-  const named = new RegExp(`shard ${first} has no leader: .*replica 1`);
+  const named = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
+    mentions: [`${first}`, 1],
+    mask: maskNumbers,
+  });
   await assert.rejects(store.wait(store.text.get('0', { timeoutMs: 1_000 })), named);
   await store.crash(5, 6);
   await store.pass(5_000);
@@ -81,9 +89,13 @@ test('calls that wait for a shard without a majority leave room in the client fo
   await store.crash(1, 2);
   const refusals = new Set<string>();
   for (let i = 0; i < 150; i++) {
-    for (const call of [client.put('0', 'x'), client.get('0')]) call.catch(({ message }) => refusals.add(message));
+    for (const call of [client.put('0', 'x'), client.get('0')])
+      call.catch(({ code, message }) => refusals.add(`${code}: ${message}`));
     await store.wait(Promise.all([client.put('9', 'x'), client.get('9')]));
     await store.pass(20);
   }
-  assert.deepEqual([...refusals], ['shard 2 does not answer, and many calls wait already. Call again later']);
+  const [refusal = '', ...others] = refusals;
+  assert.deepEqual(others, []);
+  assertMentions(refusal, 'ERAFT_OVERLOADED', 2);
+  assertGolden('too many calls wait for one shard', refusal);
 });

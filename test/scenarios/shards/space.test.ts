@@ -2,8 +2,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
 import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const MANY = KEYS.flatMap((key) => KEYS.map((more) => key + more));
 const VALUE_BYTES = 20 * KiB;
@@ -70,5 +74,8 @@ test('a split is refused before the log has no room for another shard', async ()
     splits: 'abcdefghijklmno',
     options: { storage },
   });
-  await assert.rejects(store.wait(store.cluster.split('p')), /has 16 shards, and takes no more/);
+  await assert.rejects(
+    store.wait(store.cluster.split('p')),
+    goldenError('too many shards on a node', 'ERAFT_BAD_REQUEST', { mentions: [16], mask: maskNumbers }),
+  );
 });

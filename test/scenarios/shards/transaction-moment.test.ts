@@ -3,8 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { stuckLines } from '../../../ts/doctor/splits.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
+import { goldenFile } from '../../support/golden.js';
 import type { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { apart, HOME, holdUp, noLoans, shardOf, step } from './apart.js';
+
+const assertGolden = goldenFile(import.meta.url);
 
 test('a home that cannot commit answers nothing, and its successor does the transaction once', async () => {
   await using store = await apart(5301);
@@ -46,7 +49,9 @@ test('a key that is lent to a home without a majority holds up only the calls th
   for (let i = 0; i < 3; i++)
     await store.wait(Promise.all([kv.put('0', '', { timeoutMs: 2_000 }), kv.get('3', { timeoutMs: 2_000 })]));
   await store.pass(3_000);
-  assert.match(stuckLines(await store.wait(store.client.status())).join(), /^some keys of shard 2 cannot be used/);
+  const status = await store.wait(store.client.status());
+  assert.equal(status.replicas.flatMap(({ stuckLoans = [] }) => stuckLoans)[0]?.shard, 2);
+  assertGolden('keys locked by a dead coordinator', stuckLines(status)[0] ?? '');
   await store.start(...HOME.nodes);
   await store.wait(waiting);
   assert.equal(await store.wait(kv.get('1')), 'abc');
