@@ -8,7 +8,7 @@ import { ROOT_TOKEN } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, cellsOf } from '../support/output.js';
+import { assertMentions, cellsOf } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
 

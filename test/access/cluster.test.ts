@@ -12,7 +12,7 @@ import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from '../support/acce
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { Messages } from '../support/http.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
 

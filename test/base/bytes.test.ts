@@ -14,10 +14,9 @@ import {
 } from '../../ts/base/bytes.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
-
 
 /** Few different bytes, 255 among them, so that ranges touch. */
 const small = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));

@@ -9,7 +9,7 @@ import { raft } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

@@ -13,7 +13,7 @@ import { amountOf, judge, overall, type SeriesVerdict } from '../../bench/soak/v
 import { diskBytesOf, Watch } from '../../bench/soak/watch.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);

@@ -7,7 +7,7 @@ import { guardedTest, ROOT_TOKEN, tokenOf } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 import { buildFaults } from '../support/process-cluster.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -6,7 +6,7 @@ import { UsageError } from '../../ts/cli/exit.js';
 import { PROCESS_IO } from '../../ts/cli/io.js';
 import { buildProgram } from '../../ts/cli/program.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const program = buildProgram(PROCESS_IO, () => undefined);

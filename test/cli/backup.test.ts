@@ -21,7 +21,7 @@ import { Client } from '../../ts/client/client.js';
 import { Store } from '../../ts/embed/store.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, maskNumbers } from '../support/output.js';
+import { assertMentions, maskNumbers } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -9,7 +9,7 @@ import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
 import { cleanEnvironment, eraft, MAIN, type Ran } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, firstLine, lastLine, maskNumbers } from '../support/output.js';
+import { assertMentions, firstLine, lastLine, maskNumbers } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -13,7 +13,7 @@ import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
 import { STORAGE_DEFAULTS } from '../../ts/storage/options.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-config-'));

@@ -7,7 +7,7 @@ import { after, test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, firstLine, lastLine } from '../support/output.js';
+import { assertMentions, firstLine, lastLine } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-folder-'));

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
 import { waitForName } from '../../ts/cli/serve/own-name.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 
 test('a host name that is not known yet is waited for, until the replica is to stop', async () => {
   const never = new Promise(() => undefined);

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { loadScheduler } from '../../ts/storage/index.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 

@@ -11,7 +11,7 @@ import { Store } from '../../ts/index.js';
 import { cleanEnvironment, eraft, MAIN } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, lastLine, maskNumbers, rejectionMessage } from '../support/output.js';
+import { assertMentions, lastLine, maskNumbers, rejectionMessage } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
 

@@ -11,7 +11,7 @@ import type { InspectedBackup } from '../../ts/storage/files.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, cellsOf, maskNumbers } from '../support/output.js';
+import { assertMentions, cellsOf, maskNumbers } from '../support/messages.js';
 import { Server } from '../support/server-process.js';
 import { Supervisor } from './supervisor.js';
 

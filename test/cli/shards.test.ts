@@ -10,7 +10,7 @@ import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { eraft, type Ran } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers } from '../support/output.js';
+import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { Client } from '../../ts/client.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, cellsOf, maskNumbers } from '../support/output.js';
+import { assertMentions, cellsOf, maskNumbers } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);

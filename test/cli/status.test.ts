@@ -10,7 +10,7 @@ import { Server } from '../../ts/server/server.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, firstLine } from '../support/output.js';
+import { assertMentions, firstLine } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -7,7 +7,7 @@ import { ADVICE } from '../../ts/cli/advice.js';
 import { EXIT, exitCodeOf, renderError } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, lastLine } from '../support/output.js';
+import { assertMentions, lastLine } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const COMMANDS = [

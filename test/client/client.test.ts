@@ -10,7 +10,7 @@ import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
 import { Model } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, maskNumbers } from '../support/messages.js';
 import { CLUSTER, FakeReplica, welcomeOf } from './fake-replica.js';
 import { connect, open, replica } from './over-sockets.js';
 

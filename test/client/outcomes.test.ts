@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
 import { watch } from './fake-link.js';
 import { ready, told } from './outcome.js';
 

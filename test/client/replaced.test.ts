@@ -8,7 +8,7 @@ import type { Dial } from '../../ts/client/network/replica-socket.js';
 import { encodeWelcome } from '../../ts/proto/control-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, maskNumbers } from '../support/messages.js';
 import { CLUSTER, welcomeOf } from './fake-replica.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -6,7 +6,7 @@ import type { ScanOptions } from '../../ts/client/key-value.js';
 import { decodeBatchHead } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
 import { watch } from './fake-link.js';
 import { told } from './outcome.js';
 import { collected, groupsAsked, type Sharded, settled, sharded } from './sharded.js';

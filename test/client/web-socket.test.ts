@@ -5,7 +5,7 @@ import { type AddressInfo, Socket } from 'node:net';
 import { afterEach, describe, test } from 'node:test';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/fronts/uws-loader.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
 import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, until } from './web-sockets.js';
 
 afterEach(closeAll);

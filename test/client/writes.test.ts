@@ -5,7 +5,7 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { COMMAND, decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { bench, watch } from './fake-link.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));

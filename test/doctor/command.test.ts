@@ -8,7 +8,7 @@ import { Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, mentions } from '../support/output.js';
+import { assertMentions, mentions } from '../support/messages.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -9,7 +9,7 @@ import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
 import { goldenFile } from '../support/golden.js';
 import { FRONTS, http, Messages } from '../support/http.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
 

@@ -9,7 +9,7 @@ import { EraftError, Store } from '../../ts/index.js';
 import { cleanEnvironment, MAIN } from '../support/cli.js';
 import { TEST_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
 import { folder, GROUP, Held, SMALL } from '../support/storage.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -9,7 +9,7 @@ import { SMALL } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -7,7 +7,7 @@ import { setTimeout } from 'node:timers/promises';
 import { EraftError, Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { Trio } from './trio.js';
 

@@ -6,7 +6,7 @@ import { Client } from '../../ts/client.js';
 import type { ServeOptions } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { storesTest } from '../support/stores.js';
 

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 import { EraftError, type KeyValue, LIMITS, Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

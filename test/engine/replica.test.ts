@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { COMMAND_BYTES_MAX } from '../../ts/engine/batch.js';
 import { type EraftError, Replica, Store } from '../../ts/index.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { List, textOf } from './machines.js';
 import { address, Place, QUICK } from './place.js';
 

@@ -4,16 +4,15 @@ import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { issue, makeAuthority } from '../../ts/cli/authority.js';
 import { materialOf } from '../../ts/tls/material.js';
-import { SEED } from '../support/seeds.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
+import { SEED } from '../support/seeds.js';
 import { type Decoder, stream, withCode } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
 const plan = { seed: SEED, executions: 2_000, examineEvery: 1 };
 const goldenError = goldenErrors(goldenFile(import.meta.url));
-
 
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
   test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {

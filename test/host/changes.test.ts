@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { changed } from '../../ts/host/members/changes.js';
 import { foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

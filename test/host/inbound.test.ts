@@ -13,7 +13,7 @@ import {
   RECORD_KINDS,
 } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { Openings } from '../../ts/host/members/openings.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { goldenFile } from '../support/golden.js';
-import { maskNumbers } from '../support/message-assertions.js';
+import { maskNumbers } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

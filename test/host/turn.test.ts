@@ -13,7 +13,7 @@ import { Deadlines, Pending } from '../../ts/kv/pending.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

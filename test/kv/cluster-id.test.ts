@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors } from '../support/message-assertions.js';
+import { goldenErrors } from '../support/messages.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 

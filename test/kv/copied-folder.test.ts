@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Trouble } from '../../ts/transport/trouble.js';
 import { goldenFile } from '../support/golden.js';
-import { maskNumbers } from '../support/message-assertions.js';
+import { maskNumbers } from '../support/messages.js';
 import { Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -1,9 +1,9 @@
 // Bits rot in what a replica has acknowledged: it asks, follows, is given everything back, and only then counts again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { seeds } from '../support/seeds.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
+import { seeds } from '../support/seeds.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 

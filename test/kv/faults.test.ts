@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { encodeSnapshotOffer } from '../../ts/proto/snapshot-frames.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { maskNumbers } from '../support/message-assertions.js';
+import { maskNumbers } from '../support/messages.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 

@@ -6,7 +6,7 @@ import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/p
 import type { Message } from '../../ts/raft/index.js';
 import { byThem, type Trouble } from '../../ts/transport/trouble.js';
 import { goldenFile } from '../support/golden.js';
-import { maskNumbers } from '../support/message-assertions.js';
+import { maskNumbers } from '../support/messages.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 

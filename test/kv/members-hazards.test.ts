@@ -6,7 +6,7 @@ import { BUILD } from '../../ts/base/version.js';
 import type { RaftNode } from '../../ts/raft/raft-node.js';
 import { parseRot } from '../simulation/disk.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, maskNumbers } from '../support/messages.js';
 import { codeOf, membersFrame, putFrame } from '../support/simulated/frames.js';
 import { change, join } from '../support/simulated/members.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { join } from '../support/simulated/members.js';
 import { base64, of, pass, place, until } from '../support/simulated/shards.js';

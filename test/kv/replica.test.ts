@@ -10,7 +10,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { joinedOf } from '../../ts/embed/joining.js';
 import { type Joined, type Newcomer, ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { type Answer, codeOf, membersFrame, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
 

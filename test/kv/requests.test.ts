@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameOf } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { assertMentions } from '../support/message-assertions.js';
+import { assertMentions } from '../support/messages.js';
 import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 

@@ -8,7 +8,7 @@ import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { entriesOf } from '../simulation/backup-file.js';
 import { goldenFile } from '../support/golden.js';
-import { maskNumbers } from '../support/message-assertions.js';
+import { maskNumbers } from '../support/messages.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
 import { base64, of, place, until } from '../support/simulated/shards.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';

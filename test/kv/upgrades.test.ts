@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { type Build, highestOf, infoOf } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { change, join } from '../support/simulated/members.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';

@@ -9,7 +9,7 @@ import { parseClusterStatus } from '../../ts/proto/status.js';
 import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 import { until } from '../support/until.js';
 import { textOf } from './text.js';

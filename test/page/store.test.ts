@@ -12,7 +12,7 @@ import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, maskNumbers } from '../support/output.js';
+import { assertMentions, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { textOf } from './text.js';
 

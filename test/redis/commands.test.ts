@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/redis/dispatch.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenReplies } from '../support/message-assertions.js';
+import { goldenReplies } from '../support/messages.js';
 import { doorTest, heard, typed } from '../support/redis.js';
 import { readText } from '../support/sources.js';
 

@@ -11,7 +11,7 @@ import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenReplies } from '../support/message-assertions.js';
+import { goldenReplies } from '../support/messages.js';
 import { doorTest, HOST, heard, typed } from '../support/redis.js';
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { goldenReplies } from '../support/message-assertions.js';
+import { goldenReplies } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 import { doorTest, HOST, heard, typed } from '../support/redis.js';
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { ShardedStore } from '../support/simulated/sharded-store.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));

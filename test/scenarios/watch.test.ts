@@ -5,7 +5,7 @@ import { LIMITS } from '../../ts/base/limits.js';
 import type { Watch } from '../../ts/client/key-value.js';
 import { NativeStateMachine } from '../../ts/storage/state-machine.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors } from '../support/messages.js';
 import { seededTest, seeds } from '../support/seeds.js';
 import { KEYS, ShardedStore } from '../support/simulated/sharded-store.js';
 

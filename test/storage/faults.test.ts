@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { forgetMemory, limitMemory, rotMemory, type Storage, type StorageOptions } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { folder, GROUP, Held, puts } from '../support/storage.js';
 import { refused } from './refused.js';
 

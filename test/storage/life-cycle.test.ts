@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { MiB } from '../../ts/base/limits.js';
 import { openStorage, type Storage } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
-import { goldenErrors, maskNumbers } from '../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { folder, Held, puts, SMALL } from '../support/storage.js';
 import { refused } from './refused.js';
 

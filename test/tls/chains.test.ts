@@ -7,7 +7,7 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, firstLine, rejectionMessage } from '../support/output.js';
+import { assertMentions, firstLine, rejectionMessage } from '../support/messages.js';
 import { storesTest } from '../support/stores.js';
 
 const assertGolden = goldenFile(import.meta.url);

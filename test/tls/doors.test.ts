@@ -26,8 +26,8 @@ import {
 } from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
 import { FRONTS } from '../support/http.js';
+import { rejectionMessage } from '../support/messages.js';
 import { seededBytes } from '../support/seeds.js';
-import { rejectionMessage } from '../support/output.js';
 import { storesTest } from '../support/stores.js';
 import { clientRefusal, maskDates } from './refusals.js';
 

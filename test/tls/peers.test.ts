@@ -15,7 +15,7 @@ import type { TlsOptions } from '../../ts/tls/options.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ANYWHERE, ca, EXPIRED, knock, ofClient, ofNode, type Pems, THEIRS, until } from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, rejectionMessage } from '../support/output.js';
+import { assertMentions, rejectionMessage } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { seededBytes } from '../support/seeds.js';
 import { storesTest } from '../support/stores.js';

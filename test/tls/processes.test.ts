@@ -8,7 +8,7 @@ import { knock, until } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions } from '../support/output.js';
+import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { Server } from '../support/server-process.js';
 import { clientRefusal, peerRefusal } from './refusals.js';

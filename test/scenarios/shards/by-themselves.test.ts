@@ -5,9 +5,9 @@ import { KiB, MiB } from '../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitLines } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
-import { seededBytes } from '../../support/seeds.js';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions, maskNumbers } from '../../support/message-assertions.js';
+import { assertMentions, maskNumbers } from '../../support/messages.js';
+import { seededBytes } from '../../support/seeds.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const assertGolden = goldenFile(import.meta.url);

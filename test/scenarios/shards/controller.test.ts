@@ -5,7 +5,7 @@ import { statusTable } from '../../../ts/cli/commands/status.js';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import type { Client } from '../../../ts/client/client.js';
 import { goldenFile } from '../../support/golden.js';
-import { goldenErrors } from '../../support/message-assertions.js';
+import { goldenErrors } from '../../support/messages.js';
 import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));

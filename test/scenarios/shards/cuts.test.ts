@@ -8,7 +8,7 @@ import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { entriesOf } from '../../simulation/backup-file.js';
 import { goldenFile } from '../../support/golden.js';
-import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../../support/messages.js';
 import { codeOf } from '../../support/simulated/frames.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { groupAt } from '../../support/simulated/shards.js';

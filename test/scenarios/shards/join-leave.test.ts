@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { infoOf } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
-import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../../support/messages.js';
 import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { CUT } from './cut.js';
 import { Ledger } from './ledger.js';

@@ -7,7 +7,7 @@ import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { goldenFile } from '../../support/golden.js';
-import { maskNumbers } from '../../support/message-assertions.js';
+import { maskNumbers } from '../../support/messages.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions, goldenErrors, maskNumbers } from '../../support/message-assertions.js';
+import { assertMentions, goldenErrors, maskNumbers } from '../../support/messages.js';
 import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import { goldenFile } from '../../support/golden.js';
-import { goldenErrors, maskNumbers } from '../../support/message-assertions.js';
+import { goldenErrors, maskNumbers } from '../../support/messages.js';
 import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 

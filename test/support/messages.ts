@@ -14,11 +14,43 @@ export function maskNumbers(text: string): string {
     .join(tmpdir());
 }
 
-/** Asserts that `text` contains each of `values`, and not merely as a part of a longer word or number. */
+/** Asserts that `text` contains each value as a whole token, in any order: 3 matches neither "13" nor "0.3". */
 export function assertMentions(text: string | undefined, ...values: readonly (string | number)[]): void {
-  for (const value of values) {
-    assert.match(text ?? '', new RegExp(`(?<!\\w)${String(value).replaceAll(/\W/g, '\\$&')}(?!\\w)`));
-  }
+  for (const value of values) assert.ok(mentions(text ?? '', value), `${value} is missing from: ${text}`);
+}
+
+/** The predicate behind {@link assertMentions}, for polling. */
+export function mentions(text: string, ...values: readonly (string | number)[]): boolean {
+  return values.every((value) => {
+    const escaped = String(value).replaceAll(/\W/g, '\\$&');
+    return new RegExp(`(?<!\\w|\\d\\.)${escaped}(?!\\w|\\.\\d)`).test(text);
+  });
+}
+
+export function firstLine(text: string): string {
+  return text.trim().split('\n')[0] ?? '';
+}
+
+export function lastLine(text: string): string {
+  return text.trim().split('\n').at(-1) ?? '';
+}
+
+/** The cells of the first table row that matches `row`. Columns are separated by two or more spaces. */
+export function cellsOf(table: string, row: RegExp): string[] {
+  const line = table.split('\n').find((each) => row.test(each));
+  assert.ok(line !== undefined, `no row matches ${row}:\n${table}`);
+  return line.trim().split(/ {2,}/);
+}
+
+/** Asserts that `call` rejects with an `EraftError` that has `code`, and returns the error's message. */
+export async function rejectionMessage(call: Promise<unknown>, code: ErrorCode): Promise<string> {
+  const error = await call.then(
+    () => assert.fail(`expected a rejection with ${code}`),
+    (reason: unknown) => reason,
+  );
+  if (!EraftError.is(error)) throw error;
+  assert.equal(error.code, code, `expected ${code}, got ${error.code}: ${error.message}`);
+  return error.message;
 }
 
 type ErrorClass = new (...args: never[]) => Error;
