@@ -3,11 +3,12 @@ import { randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import { parseArgs, stripVTControlCharacters } from 'node:util';
-import { missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
+import { parseArgs } from 'node:util';
+import { canShareProcess, missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
 import { build } from './build.mjs';
 import { Failure, forEachConcurrently, run, runAsScript } from './lib/commands.mjs';
-import { compiledPath, ROOT } from './lib/paths.mjs';
+import { ROOT } from './lib/paths.mjs';
+import { TestProcess } from './lib/test-process.mjs';
 
 const USAGE = `usage: npm test -- [PATTERN...] [options]
 
@@ -27,9 +28,6 @@ const OPTIONS = {
   update: { type: 'boolean' },
   help: { type: 'boolean', short: 'h' },
 };
-
-/** Ends a test file that hangs. No test depends on it. */
-const WATCHDOG_MS = 30 * 60_000;
 
 const print = (line) => process.stdout.write(`${line}\n`);
 const seconds = (ms) => `${(ms / 1000).toFixed(1)} s`;
@@ -76,10 +74,25 @@ class TestRun {
     if (error) this.#fail(title, `${details}\n${error.message}`, sumOf(/^test result: .* (\d+) failed/gm, output));
   }
 
-  /** Runs test files in the given order, each in its own process, with the test runner of Node. */
-  files(sources, { concurrency = availableParallelism(), ...options } = {}) {
+  /** Runs test files in the given order, one on each core. */
+  async files(sources, { name = this.#name, ...options } = {}) {
     const runnable = sources.filter((source) => this.#canRun(source));
-    return forEachConcurrently(runnable, concurrency, (source) => this.#file(source, options));
+    const shared = [];
+    await forEachConcurrently(runnable, availableParallelism(), async (source, core) => {
+      const isShared = canShareProcess(source);
+      if (isShared && !shared[core]?.isRunning) shared[core] = new TestProcess({ name, ...options });
+      const runner = isShared ? shared[core] : new TestProcess({ name, ...options });
+      const started = performance.now();
+      const results = [...(await runner.run(source)), ...(isShared ? [] : await runner.close())];
+      this.#stepEnded(
+        source,
+        started,
+        results.every(({ error }) => error === undefined),
+      );
+      for (const result of results) this.#count(source, result);
+    });
+    for (const runner of shared.filter(Boolean))
+      for (const { name, error } of await runner.close()) this.#fail(name, error);
   }
 
   /** Prints the summary, whose last line is `N passed, N failed`, and returns the exit code. */
@@ -96,20 +109,15 @@ class TestRun {
     return this.#failed === 0 ? 0 : 1;
   }
 
-  async #file(source, { name = this.#name, timeout = WATCHDOG_MS, env }) {
-    const filter = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[^\w ]/g, '\\$&')}`];
-    const args = ['--enable-source-maps', '--test-reporter=spec', ...filter, compiledPath(source)];
-    const step = await this.#step(source, () => run(process.execPath, args, { env, timeout }));
-    const output = stripVTControlCharacters(step.output).replaceAll(/^.* # test name does not match pattern\n/gm, '');
-    if (this.#verbose) for (const line of output.match(/^ *[✔✖] (?!failing tests:).*/gmu) ?? []) print(line);
-    this.#passedTests += sumOf(/^ℹ pass (\d+)$/gm, output);
-    for (const [, test, reason] of output.matchAll(/^ *﹣ (.*) \(.*ms\) # (.*)/gm))
-      this.#skipped.push(`${source}: ${test}: ${reason}`);
-    if (!step.error) return;
-    const details = output.replaceAll(/^ *✔ .*\n|^ℹ \w+ [\d.]+\n/gmu, '');
-    const replay = `${process.env.ERAFT_SEED ? `ERAFT_SEED=${process.env.ERAFT_SEED} ` : ''}npm test -- ${source}`;
-    const failed = sumOf(/^ℹ (?:fail|cancelled) (\d+)$/gm, output);
-    this.#fail(source, `${details}\n${step.error.message}\nreplay: ${replay}`, failed);
+  #count(source, { name, error, skip, isTopLevel }) {
+    if (this.#verbose && !skip) print(`    ${error === undefined ? '✔' : '✖'} ${name}`);
+    if (skip) this.#skipped.push(`${source}: ${name}: ${skip}`);
+    else if (error === undefined) this.#passedTests++;
+    else {
+      const seed = process.env.ERAFT_SEED ? `ERAFT_SEED=${process.env.ERAFT_SEED} ` : '';
+      const filter = isTopLevel ? ` --name '${name.replaceAll("'", "'\\''")}'` : '';
+      this.#fail(`${source}: ${name}`, `${error}\nreplay: ${seed}npm test -- ${source}${filter}`);
+    }
   }
 
   async #step(title, work) {
@@ -118,10 +126,14 @@ class TestRun {
       (output) => ({ output }),
       (error) => ({ output: error.output ?? '', error }),
     );
+    this.#stepEnded(title, started, !result.error);
+    return result;
+  }
+
+  #stepEnded(title, started, passed) {
     const ms = performance.now() - started;
     this.#durations.push({ title, ms });
-    print(`  ${result.error ? 'FAIL' : 'ok  '}  ${title} (${seconds(ms)})`);
-    return result;
+    print(`  ${passed ? 'ok  ' : 'FAIL'}  ${title} (${seconds(ms)})`);
   }
 
   /** A step that fails without a failed test, for example by crashing, counts as one failure. */

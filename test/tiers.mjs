@@ -18,11 +18,18 @@ export const TEST_FILES = readdirSync(import.meta.dirname, { recursive: true })
 const GROUPS = {
   // Virtual time or no time at all: these cannot fail because the machine is busy.
   quick: [
-    ...['simulation/first-seeds', 'scenarios', 'kv', 'client', 'placement', 'raft', 'simulation', 'fuzz'],
-    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/runner', 'engine/simulation'],
+    ...['scenarios', 'kv', 'simulation/first-seeds', 'client', 'placement', 'raft', 'simulation', 'fuzz'],
+    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/runner'],
   ],
   sim: [
-    ...['simulation/coverage', 'simulation/determinism', 'scenarios/snapshots', 'kv/upgrades', 'scenarios/churn'],
+    ...[
+      'simulation/determinism',
+      'simulation/coverage',
+      'engine/simulation',
+      'scenarios/snapshots',
+      'kv/upgrades',
+      'scenarios/churn',
+    ],
     ...['scenarios/watch', 'scenarios/shards/by-themselves', 'scenarios/shards/one-link', 'kv/snapshots'],
   ],
   manySeeds: ['simulation/seeds'],
@@ -78,6 +85,9 @@ const PROBES = {
 
 const isWithin = (file, entry) => file === `test/${entry}.test.ts` || file.startsWith(`test/${entry}/`);
 
+const ENTRIES = Object.values(GROUPS).flat();
+const entryOf = (file) => ENTRIES.filter((entry) => isWithin(file, entry)).sort((a, b) => b.length - a.length)[0];
+
 /** Returns the requirements of a test file or an npm script that this machine does not meet. */
 export function missingRequirements(name) {
   const needed = Object.entries(REQUIREMENTS).filter(([entry]) => entry === name || isWithin(name, entry));
@@ -86,17 +96,20 @@ export function missingRequirements(name) {
 
 /** Returns the files of some groups. It throws for a file without a group and for an entry without a file. */
 function filesOf(...groups) {
-  const entries = Object.values(GROUPS).flat();
-  const entryOf = (file) => entries.filter((entry) => isWithin(file, entry)).sort((a, b) => b.length - a.length)[0];
   const unassigned = TEST_FILES.find((file) => entryOf(file) === undefined);
   if (unassigned) throw new Failure(`${unassigned} belongs to no tier: add it to test/tiers.mjs`);
-  const unused = [...entries, ...Object.keys(REQUIREMENTS).filter((entry) => !entry.includes(':'))].find(
+  const unused = [...ENTRIES, ...Object.keys(REQUIREMENTS).filter((entry) => !entry.includes(':'))].find(
     (entry) => !TEST_FILES.some((file) => isWithin(file, entry)),
   );
   if (unused) throw new Failure(`test/tiers.mjs names ${unused}, which has no test file`);
   return groups
     .flatMap((group) => GROUPS[group])
     .flatMap((entry) => TEST_FILES.filter((file) => entryOf(file) === entry));
+}
+
+/** Whether a file runs in virtual time, and can therefore run in the same process as the file before it. */
+export function canShareProcess(file) {
+  return [...GROUPS.quick, ...GROUPS.sim].includes(entryOf(file));
 }
 
 async function checkLoader() {

@@ -22,8 +22,24 @@ export class Failure extends Error {
 }
 
 /**
- * Runs a program in the clone, without a shell and without input. The program leads its own process group, which is
- * killed when the program or this process ends, so that a failed test leaves no server running.
+ * Spawns a program in its own process group. The group receives `signal` when the program or this process exits, so that
+ * a failed test leaves no server running.
+ */
+export function spawnGroup(program, args, { cwd = ROOT, env, signal = 'SIGKILL', ...options }) {
+  const child = spawn(program, args, { cwd, env: { ...process.env, ...env }, detached: true, ...options });
+  const killGroup = () => {
+    try {
+      process.kill(-child.pid, signal);
+    } catch {
+      // The group has no process left.
+    }
+  };
+  process.setMaxListeners(0).on('exit', killGroup);
+  return child.on('exit', killGroup).on('close', () => process.off('exit', killGroup));
+}
+
+/**
+ * Runs a program, by default in the clone, without a shell and without input.
  *
  * @param options.show - Passes the program's output to standard error instead of capturing it.
  * @param options.env - Added to the environment of this process.
@@ -32,33 +48,20 @@ export class Failure extends Error {
  * @returns The captured output of both streams.
  * @throws {@link Failure} if the program cannot start, is killed, or exits with a code other than 0.
  */
-export function run(program, args, { show = false, cwd = ROOT, env, timeout, failOn } = {}) {
-  const stdio = show ? ['ignore', 2, 2] : ['ignore', 'pipe', 'pipe'];
-  const options = { cwd, stdio, env: { ...process.env, ...env }, timeout, killSignal: 'SIGKILL', detached: true };
-  const child = spawn(program, args, options);
+export function run(program, args, { show = false, failOn, ...options } = {}) {
   // A script that shows its output may have started process groups of its own, and needs SIGTERM to end them.
-  const killGroup = () => {
-    try {
-      process.kill(-child.pid, show ? 'SIGTERM' : 'SIGKILL');
-    } catch {
-      // The group has no process left.
-    }
-  };
-  process.setMaxListeners(0).on('exit', killGroup);
-  child.on('exit', killGroup).on('close', () => process.off('exit', killGroup));
+  const mode = show ? { stdio: ['ignore', 2, 2], signal: 'SIGTERM' } : { stdio: ['ignore', 'pipe', 'pipe'] };
+  const child = spawnGroup(program, args, { killSignal: 'SIGKILL', ...mode, ...options });
   let output = '';
   const collect = (text) => {
     output += text;
-    if (failOn?.test(output)) killGroup();
+    if (failOn?.test(output)) child.kill('SIGKILL');
   };
   for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', collect);
   return new Promise((resolve, reject) => {
     const fail = (reason) => reject(new Failure(`${[program, ...args].join(' ')}: ${reason}`, output));
     child.on('error', (error) => fail(error.message));
-    child.on('close', (code, signal) => {
-      if (code === 0) resolve(output);
-      else fail(child.killed ? `killed after ${timeout / 1000} s` : `exit ${code ?? signal}`);
-    });
+    child.on('close', (code, signal) => (code === 0 ? resolve(output) : fail(`exit ${code ?? signal}`)));
   });
 }
 

@@ -1,10 +1,12 @@
 // The part of seeds.test.ts that runs in the quick tier.
-import { test } from 'node:test';
-import { consecutiveSeeds } from '../support/seeds.js';
-import { checkSeeds } from './check-seeds.js';
+import assert from 'node:assert/strict';
+import { consecutiveSeeds, seededTest } from '../support/seeds.js';
+import { drawOptions } from './options.js';
+import { runSeed } from './run-seed.js';
 
-const SEEDS = 8;
-
-test(`the first ${SEEDS} simulated clusters keep every invariant and recover`, async () => {
-  await checkSeeds(consecutiveSeeds(SEEDS), 1);
-});
+for (const seed of consecutiveSeeds(5)) {
+  seededTest('a simulated cluster keeps every invariant under faults, and recovers', seed, async () => {
+    const { finding, details, replay } = await runSeed(drawOptions(seed));
+    assert.equal(finding, null, `${finding}\n${details}\nreplay: ${replay}`);
+  });
+}
