@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { canShareProcess, missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
+import { canShareProcess, environmentOf, missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
 import { build } from './build.mjs';
 import { Failure, forEachConcurrently, run, runAsScript } from './lib/commands.mjs';
 import { ROOT } from './lib/paths.mjs';
@@ -75,13 +75,14 @@ class TestRun {
   }
 
   /** Runs test files in the given order, one on each core. */
-  async files(sources, { name = this.#name, ...options } = {}) {
+  async files(sources, { name = this.#name, env, timeout } = {}) {
     const runnable = sources.filter((source) => this.#canRun(source));
     const shared = [];
     await forEachConcurrently(runnable, availableParallelism(), async (source, core) => {
       const isShared = canShareProcess(source);
-      if (isShared && !shared[core]?.isRunning) shared[core] = new TestProcess({ name, ...options });
-      const runner = isShared ? shared[core] : new TestProcess({ name, ...options });
+      const options = { name, timeout, env: { ...environmentOf(source), ...env } };
+      if (isShared && !shared[core]?.isRunning) shared[core] = new TestProcess(options);
+      const runner = isShared ? shared[core] : new TestProcess(options);
       const started = performance.now();
       const results = [...(await runner.run(source)), ...(isShared ? [] : await runner.close())];
       this.#stepEnded(

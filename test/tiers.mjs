@@ -18,19 +18,15 @@ export const TEST_FILES = readdirSync(import.meta.dirname, { recursive: true })
 const GROUPS = {
   // Virtual time or no time at all: these cannot fail because the machine is busy.
   quick: [
-    ...['scenarios', 'kv', 'simulation/first-seeds', 'client', 'placement', 'raft', 'simulation', 'fuzz'],
+    ...['scenarios', 'kv', 'simulation/first-seeds', 'fuzz', 'client', 'placement', 'raft', 'simulation'],
     ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/runner'],
   ],
   sim: [
-    ...[
-      'simulation/determinism',
-      'simulation/coverage',
-      'engine/simulation',
-      'scenarios/snapshots',
-      'kv/upgrades',
-      'scenarios/churn',
-    ],
-    ...['scenarios/watch', 'scenarios/shards/by-themselves', 'scenarios/shards/one-link', 'kv/snapshots'],
+    ...['simulation/determinism', 'simulation/coverage', 'scenarios/snapshots', 'engine/simulation', 'kv/upgrades'],
+    ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/fates', 'scenarios/power'],
+    ...['scenarios/shards/by-themselves', 'scenarios/shards/concurrent', 'scenarios/shards/one-link'],
+    ...['scenarios/shards/controller', 'scenarios/shards/cut-sharing', 'scenarios/shards/partial'],
+    ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.
@@ -105,6 +101,14 @@ function filesOf(...groups) {
   return groups
     .flatMap((group) => GROUPS[group])
     .flatMap((entry) => TEST_FILES.filter((file) => entryOf(file) === entry));
+}
+
+/**
+ * The environment variables that a file does not inherit. With NODE_EXTRA_CA_CERTS, each of the many Node processes that
+ * the tests start spends 100 ms on loading certificates, which only the installation from the npm registry needs.
+ */
+export function environmentOf(file) {
+  return isWithin(file, 'package') ? {} : { NODE_EXTRA_CA_CERTS: undefined };
 }
 
 /** Whether a file runs in virtual time, and can therefore run in the same process as the file before it. */

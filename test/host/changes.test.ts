@@ -1,7 +1,7 @@
 // What a leader makes of a wish for other members, as tables.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { changed } from '../../ts/host/members/changes.js';
+import { Changes, changed } from '../../ts/host/members/changes.js';
 import { foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -83,4 +83,21 @@ test('of two founders that have never run, none can go first: it says what can b
   );
   const left = remove(founded(1, 2, 3, 4), 5);
   assert.deepEqual([...(left?.members.keys() ?? [])], [1, 2, 3, 4]);
+});
+
+test('a change that Raft cannot begin yet stays queued, and does not delay the change behind it', () => {
+  const view = { isConnected: () => true, keepsUp: () => true };
+  const changes = new Changes();
+  for (const id of [3, 4]) changes.ask({ what: 'remove', id }, () => true, assert.ifError);
+  const membersAfterNext = (mayBegin: (wanted: GroupConf) => boolean): number[] => [
+    ...(changes.next(conf, view, mayBegin)?.members.keys() ?? []),
+  ];
+  assert.deepEqual(
+    membersAfterNext(({ members }) => members.has(3)),
+    [1, 2, 3],
+  );
+  assert.deepEqual(
+    membersAfterNext(() => true),
+    [1, 2, 4],
+  );
 });

@@ -4,7 +4,7 @@ import { consecutiveSeeds, seededTest } from '../support/seeds.js';
 import { drawOptions } from './options.js';
 import { runSeed } from './run-seed.js';
 
-for (const seed of consecutiveSeeds(5)) {
+for (const seed of consecutiveSeeds(3)) {
   seededTest('a simulated cluster keeps every invariant under faults, and recovers', seed, async () => {
     const { finding, details, replay } = await runSeed(drawOptions(seed));
     assert.equal(finding, null, `${finding}\n${details}\nreplay: ${replay}`);

@@ -5,6 +5,7 @@ import { EventEmitter, once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Client, type ClientOptions } from '../../ts/client.js';
 import type { ReplicaStatus } from '../../ts/kv/status/status.js';
@@ -16,6 +17,8 @@ export const EXECUTABLE = fileURLToPath(new URL('../../ts/cli/main.js', import.m
 const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/support/disk-faults.c', import.meta.url));
 
 const START_ATTEMPTS_MAX = 20;
+/** Between two requests for the status, which would otherwise take the cores from the nodes. */
+const POLL_MS = 20;
 
 type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
 
@@ -129,6 +132,7 @@ export class ProcessCluster {
     for (;;) {
       const statuses = await Promise.all(this.#members.map((member) => ownStatus(member)));
       if (statuses.every((status) => status?.peers.every((peer) => peer.uid !== null))) return;
+      await delay(POLL_MS);
     }
   }
 
@@ -244,6 +248,7 @@ export class ProcessCluster {
         const followers = views.filter((view) => view.leader === id && view.term === term);
         if (followers.length * 2 > this.#members.length) return id;
       }
+      await delay(POLL_MS);
     }
   }
 
