@@ -18,13 +18,15 @@ import { SEED } from '../support/seeds.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
 const TELLER = fileURLToPath(new URL('./dying-teller.js', import.meta.url));
+/** Only a guard against hangs: on a saturated machine, constant transfers have starved a getMany for a minute. */
+const TIMEOUT_MS = 300_000;
 const FIRST_SPLITS = ['d', 'h'];
 
 /** Three nodes with three shards, and two clients that outwait every fault. */
 async function start(t: TestContext): Promise<{ cluster: ProcessCluster; client: Client; kvs: readonly [Text, Text] }> {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
   t.after(() => cluster.stop());
-  const connect = (): Promise<Client> => cluster.client(cluster.endpoints, { timeoutMs: 60_000 });
+  const connect = (): Promise<Client> => cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS });
   const [client, other] = await Promise.all([connect(), connect()]);
   for (const key of FIRST_SPLITS) await client.cluster.split(key);
   return { cluster, client, kvs: [client.as('utf8', 'utf8'), other.as('utf8', 'utf8')] };
