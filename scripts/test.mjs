@@ -74,15 +74,15 @@ class TestRun {
     if (error) this.#fail(title, `${details}\n${error.message}`, sumOf(/^test result: .* (\d+) failed/gm, output));
   }
 
-  /** Runs test files in the given order, one on each core. */
-  async files(sources, { name = this.#name, env, timeout } = {}) {
+  /** Runs test files in the given order, by default one on each core. */
+  async files(sources, { name = this.#name, env, timeout, workers = availableParallelism() } = {}) {
     const runnable = sources.filter((source) => this.#canRun(source));
     const shared = [];
-    await forEachConcurrently(runnable, availableParallelism(), async (source, core) => {
+    await forEachConcurrently(runnable, workers, async (source, worker) => {
       const isShared = canShareProcess(source);
       const options = { name, timeout, env: { ...environmentOf(source), ...env } };
-      if (isShared && !shared[core]?.isRunning) shared[core] = new TestProcess(options);
-      const runner = isShared ? shared[core] : new TestProcess(options);
+      if (isShared && !shared[worker]?.isRunning) shared[worker] = new TestProcess(options);
+      const runner = isShared ? shared[worker] : new TestProcess(options);
       const started = performance.now();
       const results = [...(await runner.run(source)), ...(isShared ? [] : await runner.close())];
       this.#stepEnded(

@@ -2,6 +2,7 @@
 //
 // The steps of a tier run one after another, so a test in real time never shares the cores with a compiler.
 import { readdirSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { outdatedLoaderFiles } from '../scripts/build.mjs';
 import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs';
 
@@ -32,11 +33,11 @@ const GROUPS = {
   // Real time, sockets and processes.
   smoke: ['smoke'],
   integration: [
-    ...['cli', 'embed', 'redis', 'adapters', 'access', 'tls', 'server', 'engine', 'storage', 'kv/replica'],
+    ...['cli', 'engine', 'access', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/replica'],
     ...['client/client', 'client/process', 'client/replicas', 'client/web-socket', 'client/web-socket-hostile'],
     ...['transport/strangers', 'transport/tcp-network'],
   ],
-  e2e: ['docs', 'cluster', 'page', 'package', 'bench', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
+  e2e: ['docs', 'cluster', 'package', 'bench', 'page', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
 };
 
 /** What a directory, a file or an npm script needs besides the build. A name that PROBES lacks is a program. */
@@ -147,12 +148,11 @@ export const TIERS = {
     await tests.files(filesOf('sim'));
     await tests.files(filesOf('manySeeds')); // it uses all cores by itself
   },
-  integration: (tests) => tests.files(filesOf('integration')),
+  // Many of these files wait for timeouts, so one more of them than there are cores runs at a time.
+  integration: (tests) => tests.files(filesOf('integration'), { workers: availableParallelism() + 1 }),
   e2e: (tests) => tests.files(filesOf('e2e')),
   async slow(tests) {
-    await TIERS.rust(tests);
-    await TIERS.sim(tests);
-    await tests.files(filesOf('e2e', 'integration'));
+    for (const tier of ['rust', 'sim', 'integration', 'e2e']) await TIERS[tier](tests);
   },
   async all(tests) {
     await TIERS.quick(tests);

@@ -123,6 +123,7 @@ async function killWithTests({ tests }, cwd) {
 async function simulate({ settings }, cwd, from, count) {
   const options = [`--from=${from}`, `--count=${count}`, '--jobs=1', ...settings.map((each) => `--set=${each}`)];
   const match = await findFailure(['build/test/simulation/command.js', ...options], { cwd, failOn: FAILED_SEED });
+  if (match?.[2].startsWith('Watchdog')) throw new Failure(`seed ${match[1]} did not end, which proves nothing`);
   return match && { seed: Number(match[1]), by: `seed ${match[1]}: ${match[2]}` };
 }
 

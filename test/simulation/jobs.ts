@@ -43,16 +43,16 @@ function ask(child: ChildProcess, seed: number, settings: readonly string[]): Pr
       child.removeAllListeners();
       resolve(result);
     };
-    const timer = setTimeout(() => settle(dead(seed, settings, `no verdict within ${WATCHDOG_MS} ms`)), WATCHDOG_MS);
+    const timer = setTimeout(() => settle(dead(seed, settings, `Watchdog: no verdict within ${WATCHDOG_MS} ms`)), WATCHDOG_MS);
     child.on('message', (result) => settle(result as Result));
-    child.on('exit', (code, signal) => settle(dead(seed, settings, `the process ended with ${signal ?? code}`)));
+    child.on('exit', (code, signal) => settle(dead(seed, settings, `Process: the process ended with ${signal ?? code}`)));
     child.send({ seed, settings });
   });
 }
 
-function dead(seed: number, settings: readonly string[], why: string): Result {
+function dead(seed: number, settings: readonly string[], finding: string): Result {
   const options = override(drawOptions(seed), settings);
   const numbers = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
   const told = { options: describeOptions(options), replay: replayOf(options) };
-  return { seed, finding: `Process: ${why}`, details: '', ...told, ...numbers, spans: {}, hash: '' };
+  return { seed, finding, details: '', ...told, ...numbers, spans: {}, hash: '' };
 }
