@@ -58,6 +58,16 @@ async function inspected(path: string): Promise<Record<string, unknown>> {
   return JSON.parse((await eraft(['inspect', '--json', path])).stdout) as Record<string, unknown>;
 }
 
+test('backup: an existing file in /dev/shm is not replaced', {
+  skip: process.platform !== 'linux' && 'needs Linux',
+}, async (t) => {
+  const path = `/dev/shm/eraft-backup-${process.pid}`;
+  writeFileSync(path, 'an older backup');
+  t.after(() => rmSync(path));
+  assert.equal((await eraft(['backup', path, ...endpoints()])).code, EXIT.usage);
+  assert.equal(readFileSync(path, 'utf8'), 'an older backup');
+});
+
 test('backup: everything that was acknowledged, in a file that says so', async () => {
   const ran = await eraft(['backup', file, ...endpoints()]);
   assert.equal(ran.code, EXIT.ok, ran.stderr);

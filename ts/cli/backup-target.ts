@@ -41,7 +41,7 @@ export function targetOf(given: string, force: boolean, { stdout }: Io): Target 
   if (found?.isDirectory()) {
     throw new UsageError(`${path} is a folder`, 'a backup is one file', `name a file in it: ${path}/all.snap`);
   }
-  if (found !== undefined && (!found.isFile() || /^\/(dev|proc)\//.test(path))) {
+  if (found !== undefined && (!found.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
     return { kind: 'stream', name: path, write: (bytes) => copy(bytes, createWriteStream(path), path) };
   }
   if (found !== undefined && !force) {
