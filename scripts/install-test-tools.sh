@@ -51,7 +51,7 @@ if ! has actionlint; then
   elif has go; then
     GOBIN="$programs" go install "github.com/rhysd/actionlint/cmd/actionlint@v$actionlint_version"
   else
-    echo "actionlint is not in Debian. Install Go or micromamba, and run this script again." >&2
+    echo "actionlint is not in Debian. Install micromamba or a current Go, and run this script again." >&2
     exit 1
   fi
 fi

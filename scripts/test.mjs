@@ -4,17 +4,17 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { canShareProcess, environmentOf, missingRequirements, TEST_FILES, TIERS } from '../test/tiers.mjs';
+import { environmentOf, missingRequirements, runsInVirtualTime, TEST_FILES, TIERS } from '../test/tiers.mjs';
 import { build } from './build.mjs';
 import { Failure, forEachConcurrently, run, runAsScript } from './lib/commands.mjs';
 import { ROOT } from './lib/paths.mjs';
-import { TestProcess } from './lib/test-process.mjs';
+import { TestProcess, WATCHDOG_MS } from './lib/test-process.mjs';
 
 const USAGE = `usage: npm test -- [PATTERN...] [options]
 
   PATTERN       run the test files, of any tier, whose path contains it; if there are none, the TypeScript and Rust
                 tests whose name contains it (default: the quick tier)
-  --name TEXT   run only the TypeScript tests whose name contains TEXT
+  --name TEXT   in the files that PATTERN selects, run only the tests whose name contains TEXT
   --tier NAME   run a tier: ${Object.keys(TIERS).join(', ')}
   --update      rewrite the golden files and transcripts instead of comparing them
 
@@ -42,12 +42,10 @@ class TestRun {
   #failures = [];
   #skipped = [];
   #durations = [];
-  #name;
   #verbose;
 
   /** @param verbose - Prints a line for each test, and not only for each step. */
-  constructor({ name, verbose }) {
-    this.#name = name;
+  constructor({ verbose }) {
     this.#verbose = verbose;
   }
 
@@ -66,7 +64,8 @@ class TestRun {
 
   async cargoTest(...args) {
     const title = ['cargo test', ...args].join(' ');
-    const work = () => run('cargo', ['test', '--locked', '--workspace', '--no-fail-fast', ...args]);
+    const work = () =>
+      run('cargo', ['test', '--locked', '--workspace', '--no-fail-fast', ...args], { timeout: WATCHDOG_MS });
     const { output, error } = await this.#step(title, work);
     if (this.#verbose) for (const line of output.match(/^test .* \.\.\. .*/gm) ?? []) print(line);
     this.#passedTests += sumOf(/^test result: .* (\d+) passed/gm, output);
@@ -75,25 +74,33 @@ class TestRun {
   }
 
   /** Runs test files in the given order, by default one on each core. */
-  async files(sources, { name = this.#name, env, timeout, workers = availableParallelism() } = {}) {
+  async files(sources, { name, env, timeout, workers = availableParallelism() } = {}) {
     const runnable = sources.filter((source) => this.#canRun(source));
-    const shared = [];
-    await forEachConcurrently(runnable, workers, async (source, worker) => {
-      const isShared = canShareProcess(source);
-      const options = { name, timeout, env: { ...environmentOf(source), ...env } };
-      if (isShared && !shared[worker]?.isRunning) shared[worker] = new TestProcess(options);
-      const runner = isShared ? shared[worker] : new TestProcess(options);
+    const idle = [];
+    await forEachConcurrently(runnable, workers, async (source) => {
       const started = performance.now();
-      const results = [...(await runner.run(source)), ...(isShared ? [] : await runner.close())];
+      const runner =
+        (runsInVirtualTime(source) && idle.pop()) ||
+        new TestProcess({ name, timeout, env: { ...environmentOf(source), ...env } });
+      const results = await runner.run(source);
+      if (runsInVirtualTime(source) && runner.isReusable) idle.push(runner);
+      else results.push(...(await runner.close()));
+      if (results.length === 0 && name === undefined) results.push({ name: 'the file', error: 'It has no test.' });
       this.#stepEnded(
         source,
         started,
         results.every(({ error }) => error === undefined),
       );
-      for (const result of results) this.#count(source, result);
+      for (const result of results) this.#count(source, result, env);
     });
-    for (const runner of shared.filter(Boolean))
-      for (const { name, error } of await runner.close()) this.#fail(name, error);
+    for (const runner of idle) for (const { name, error } of await runner.close()) this.#fail(name, error);
+  }
+
+  /** Runs `work`, and fails unless that runs at least one test. */
+  async expectTests(title, work) {
+    const before = this.#passedTests + this.#failed;
+    await work();
+    if (this.#passedTests + this.#failed === before) this.#fail(title, 'No test ran.');
   }
 
   /** Prints the summary, whose last line is `N passed, N failed`, and returns the exit code. */
@@ -102,22 +109,22 @@ class TestRun {
       const slowest = this.#durations.sort((a, b) => b.ms - a.ms).slice(0, 10);
       print(`\nSlowest steps:\n${slowest.map(({ title, ms }) => `${seconds(ms).padStart(9)}  ${title}`).join('\n')}`);
     }
-    if (this.#passedTests + this.#failed === 0) this.#fail('the run', 'No test ran.');
-    for (const failure of this.#failures) print(failure);
     if (this.#skipped.length > 0) print(`\nSkipped:\n  ${this.#skipped.join('\n  ')}`);
+    if (this.#failures.length > 0) print(`\nFailed (details above):\n  ${this.#failures.join('\n  ')}`);
     print(`\nFinished in ${seconds(performance.now() - this.#started)}.`);
     print(`${this.#passedTests + this.#passedChecks} passed, ${this.#failed} failed`);
     return this.#failed === 0 ? 0 : 1;
   }
 
-  #count(source, { name, error, skip, isTopLevel }) {
+  #count(source, { name, error, skip, isTopLevel }, env) {
     if (this.#verbose && !skip) print(`    ${error === undefined ? '✔' : '✖'} ${name}`);
     if (skip) this.#skipped.push(`${source}: ${name}: ${skip}`);
     else if (error === undefined) this.#passedTests++;
     else {
-      const seed = process.env.ERAFT_SEED ? `ERAFT_SEED=${process.env.ERAFT_SEED} ` : '';
+      const variables = Object.entries({ ERAFT_SEED: process.env.ERAFT_SEED, ...env }).filter(([, value]) => value);
+      const prefix = variables.map(([variable, value]) => `${variable}=${value} `).join('');
       const filter = isTopLevel ? ` --name '${name.replaceAll("'", "'\\''")}'` : '';
-      this.#fail(`${source}: ${name}`, `${error}\nreplay: ${seed}npm test -- ${source}${filter}`);
+      this.#fail(`${source}: ${name}`, `${error}\nreplay: ${prefix}npm test -- ${source}${filter}`);
     }
   }
 
@@ -140,7 +147,8 @@ class TestRun {
   /** A step that fails without a failed test, for example by crashing, counts as one failure. */
   #fail(title, text, failedTests = 0) {
     this.#failed += Math.max(failedTests, 1);
-    this.#failures.push(`\n--- FAILED: ${title}\n${text.trim()}`);
+    this.#failures.push(title);
+    print(`\n--- FAILED: ${title}\n${text.trim()}\n`);
   }
 
   #canRun(title) {
@@ -155,9 +163,9 @@ class TestRun {
 }
 
 /** Runs the files whose path contains `pattern`, or else the tests whose name does. */
-async function runMatching(tests, pattern) {
+async function runMatching(tests, pattern, name) {
   const files = TEST_FILES.filter((source) => source.includes(pattern));
-  if (files.length > 0) return tests.files(files);
+  if (files.length > 0 || name !== undefined) return tests.files(files, { name });
   const sources = TEST_FILES.filter((source) => readFileSync(join(ROOT, source), 'utf8').includes(pattern));
   await tests.files(sources, { name: pattern });
   if (/^[\w:]+$/.test(pattern)) await tests.cargoTest(pattern);
@@ -166,18 +174,21 @@ async function runMatching(tests, pattern) {
 await runAsScript(import.meta, async (args) => {
   const { values, positionals: patterns } = parseArgs({ args, options: OPTIONS, allowPositionals: true });
   if (values.help) return void process.stdout.write(USAGE);
-  const tiers = values.tier ?? (patterns.length > 0 || values.name ? [] : ['quick']);
+  const tiers = values.tier ?? (patterns.length > 0 ? [] : ['quick']);
   const unknown = tiers.find((tier) => !Object.hasOwn(TIERS, tier));
   if (unknown !== undefined) throw new Failure(`there is no tier "${unknown}"\n\n${USAGE}`);
-  if (tiers.length === 0 && patterns.length === 0) patterns.push(values.name);
+  if (values.tier && patterns.length > 0)
+    throw new Failure('a pattern selects from all tiers: use npm test -- PATTERN');
+  if (values.name && patterns.length === 0) throw new Failure('--name needs a PATTERN that selects the files');
   if (values.update) process.env.ERAFT_UPDATE_GOLDEN = '1';
   if (tiers.includes('nightly')) process.env.ERAFT_SEED ||= String(randomInt(2, 2 ** 30));
   if (process.env.ERAFT_SEED) print(`ERAFT_SEED=${process.env.ERAFT_SEED}`);
 
-  const tests = new TestRun({ name: values.name, verbose: patterns.length > 0 });
-  if (await tests.check('build', build)) {
-    for (const tier of tiers) await TIERS[tier](tests);
-    for (const pattern of patterns) await runMatching(tests, pattern.replace(/^\.\//, ''));
+  const tests = new TestRun({ verbose: patterns.length > 0 });
+  if (await tests.check('build', () => build({ forTests: true }))) {
+    for (const tier of tiers) await tests.expectTests(tier, () => TIERS[tier](tests));
+    for (const pattern of patterns)
+      await tests.expectTests(pattern, () => runMatching(tests, pattern.replace(/^\.\//, ''), values.name));
   }
   return tests.report();
 });

@@ -7,13 +7,13 @@ import { outdatedLoaderFiles } from '../scripts/build.mjs';
 import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs';
 
 /** The sources of all test files, relative to the clone. The build directory may still hold those of deleted tests. */
-export const TEST_FILES = readdirSync(import.meta.dirname, { recursive: true })
+export const TEST_FILES = readdirSync(new URL('.', import.meta.url), { recursive: true })
   .filter((path) => path.endsWith('.test.ts'))
   .map((path) => `test/${path}`)
   .sort();
 
 /**
- * Directories and files of test/, by group. A file belongs to the group with the most specific entry for it. A group
+ * Directories and files of test/, in groups that the tiers below run. A file belongs to the group with the most specific entry for it. A group
  * starts its files in the order of its entries, so the slowest come first.
  */
 const GROUPS = {
@@ -40,11 +40,12 @@ const GROUPS = {
   e2e: ['docs', 'cluster', 'package', 'bench', 'page', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
 };
 
-/** What a directory, a file or an npm script needs besides the build. A name that PROBES lacks is a program. */
+/** What a directory, a file or an npm script needs besides the build. Names that are not in PROBES are looked up on the PATH. */
 const REQUIREMENTS = {
   bench: ['Linux'],
   'checks/workflows': ['actionlint'],
   'cli/advice': ['Linux', 'gcc'],
+  'cli/polling': ['Linux', 'taskset'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
   'docs/commands': [
@@ -71,11 +72,12 @@ const REQUIREMENTS = {
   'tls/chains': ['openssl'],
   'test:endurance': ['Linux', 'gcc'],
   'test:mutants': ['git'],
-  'test:redis-suite': ['Linux', 'apt-get', 'tclsh'],
+  'test:redis-suite': ['Debian 12', 'tclsh'],
 };
 
 const PROBES = {
   Linux: () => process.platform === 'linux',
+  'Debian 12': () => succeeds('grep -q bookworm /etc/os-release'),
   Chromium: () => succeeds(`command -v '${process.env.CHROMIUM || 'chromium'}'`),
   'user namespaces': () => succeeds('unshare --map-root-user --mount --net true'),
 };
@@ -105,7 +107,7 @@ function filesOf(...groups) {
 }
 
 /**
- * The environment variables that a file does not inherit. With NODE_EXTRA_CA_CERTS, each of the many Node processes that
+ * Returns the changes to the environment for a file. With NODE_EXTRA_CA_CERTS, each of the many Node processes that
  * the tests start spends 100 ms on loading certificates, which only the installation from the npm registry needs.
  */
 export function environmentOf(file) {
@@ -113,7 +115,7 @@ export function environmentOf(file) {
 }
 
 /** Whether a file runs in virtual time, and can therefore run in the same process as the file before it. */
-export function canShareProcess(file) {
+export function runsInVirtualTime(file) {
   return [...GROUPS.quick, ...GROUPS.sim].includes(entryOf(file));
 }
 

@@ -38,6 +38,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
         with:
+          cache-name: ${{ matrix.tier }}
           test-tools: ${{ matrix.tier == 'integration' || matrix.tier == 'e2e' }}
       - run: npm run test:${{ matrix.tier }}
 

@@ -1,25 +1,23 @@
-name: Nightly
-
-on:
-  schedule:
-    - cron: "17 2 * * *"
-  workflow_dispatch:
-    inputs:
-      seed:
-        description: The ERAFT_SEED of a run to replay. Leave it empty for a new seed.
-
-permissions:
-  contents: read
-
 jobs:
   nightly:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    # The Redis suite takes its sources from Debian 12. The documentation's tests need namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - uses: ./.github/actions/setup
+      - uses: actions/setup-node@v4
         with:
-          test-tools: "true"
+          node-version: "20"
+      - uses: actions/setup-go@v5 # builds actionlint
+        with:
+          go-version: stable
+          cache: false
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: scripts/install-test-tools.sh
       - run: npm run test:nightly
         env:
           ERAFT_SEED: ${{ inputs.seed }}

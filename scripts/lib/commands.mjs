@@ -3,6 +3,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { realpathSync } from 'node:fs';
 import { constants, homedir } from 'node:os';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { CACHE, ROOT, TARGET } from './paths.mjs';
 
 // A new shell often lacks rustup's directory, and an unprivileged user's shell lacks the one that holds `ip`.
@@ -49,7 +50,7 @@ export function spawnGroup(program, args, { cwd = ROOT, env, signal = 'SIGKILL',
  * @throws {@link Failure} if the program cannot start, is killed, or exits with a code other than 0.
  */
 export function run(program, args, { show = false, failOn, ...options } = {}) {
-  // A script that shows its output may have started process groups of its own, and needs SIGTERM to end them.
+  // The programs whose output is shown include our own scripts, which end their process groups on SIGTERM.
   const mode = show ? { stdio: ['ignore', 2, 2], signal: 'SIGTERM' } : { stdio: ['ignore', 'pipe', 'pipe'] };
   const child = spawnGroup(program, args, { killSignal: 'SIGKILL', ...mode, ...options });
   let output = '';
@@ -91,7 +92,7 @@ export async function forEachConcurrently(items, workers, work) {
 
 /** Calls `main` with the command line if `meta` belongs to the script that Node was started with. */
 export async function runAsScript(meta, main) {
-  if (realpathSync(process.argv[1]) !== meta.filename) return;
+  if (realpathSync(process.argv[1]) !== fileURLToPath(meta.url)) return;
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM'])
     process.on(signal, () => process.exit(128 + constants.signals[signal]));
   try {

@@ -1,8 +1,9 @@
 // The directories of the clone, of its build output, and of the cache that all clones of a user share.
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
-export const ROOT = resolve(import.meta.dirname, '../..');
+export const ROOT = resolve(fileURLToPath(import.meta.url), '../../..');
 export const BUILD = join(ROOT, 'build');
 export const TARGET = join(ROOT, 'target');
 export const CACHE = join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'eraft');

@@ -22,6 +22,12 @@ const PREREQUISITES = [
     isMet: () => isAtLeast(spawnSync('cargo', ['--version'], { encoding: 'utf8' }).stdout, '1.88'),
     remedy: 'see https://rustup.rs, or run: rustup update stable',
   },
+  {
+    name: 'rustfmt and clippy',
+    isMet: () => succeeds('cargo fmt --version && cargo clippy --version'),
+    remedy: 'run: rustup component add rustfmt clippy',
+    forTests: true,
+  },
   { name: 'a C++20 compiler, for RocksDB', isMet: () => succeeds(CXX20), packages: ['g++', 'libc6-dev'] },
   {
     name: 'libclang, for the bindings of RocksDB (LIBCLANG_PATH names its directory)',
@@ -46,8 +52,8 @@ function isAtLeast(versionText, minimum) {
  *
  * @throws {@link Failure} with a list of what is missing, and how to get it.
  */
-export async function checkPrerequisites() {
-  let missing = PREREQUISITES.filter(({ isMet }) => !isMet());
+export async function checkPrerequisites({ forTests }) {
+  let missing = PREREQUISITES.filter((each) => (forTests || !each.forTests) && !each.isMet());
   const packages = missing.flatMap((each) => each.packages ?? []);
   if (packages.length > 0 && process.getuid?.() === 0 && succeeds('command -v apt-get')) {
     const install = `apt-get install -y --no-install-recommends ${packages.join(' ')}`;

@@ -6,19 +6,19 @@ import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { availableParallelism, freemem } from 'node:os';
 import { dirname, join } from 'node:path';
-import { forEachConcurrently, run } from './commands.mjs';
+import { Failure, forEachConcurrently, run } from './commands.mjs';
 import { CACHE, ROOT } from './paths.mjs';
 
-/** Bytes of source in one joined file. Each reads the same headers, for 5 s, and needs up to `UNIT_MEMORY`. */
+/** Bytes of source in one compilation unit. Each unit spends 5 s on the headers, and needs up to `UNIT_MEMORY`. */
 const UNIT_BYTES = 750_000;
 const UNIT_MEMORY = 1.7 * 1024 ** 3;
 
 /**
- * How files are compiled, by what runs in them. The first row that matches counts.
+ * The optimization level for each kind of file. The first entry that matches applies.
  *
- * - hot: the way of each read and write, as the crate compiles it. GCC limits by how much inlining may let one unit grow, so
- *   that less is inlined in a joined file; `large-unit-insns` lifts that limit.
- * - cold: never runs here, or once at opening. Optimizing it takes a third of the time and gains nothing.
+ * - Code on the path of every read and write gets -O3, as in the crate. GCC limits how much inlining may grow a unit,
+ *   which would hurt a joined file; `large-unit-insns` lifts that limit.
+ * - Code that eraft never runs, or runs only when it opens a store, gets -O1.
  */
 const KINDS = [
   {
@@ -34,7 +34,7 @@ const KINDS = [
   { flags: ['-O2'], files: /./ },
 ];
 
-/** The flags of the crate's build script, on the platforms that `npm start` supports; warnings are not ours to read. */
+/** The flags of the crate's build script for Linux and macOS, with warnings turned off. */
 function flags({ rocksdb, lz4, zstd }) {
   const platform =
     process.platform === 'darwin'
@@ -72,7 +72,7 @@ function flags({ rocksdb, lz4, zstd }) {
   ];
 }
 
-/** Where cargo keeps the sources of RocksDB and of the two compressions that it uses. */
+/** Where cargo keeps the sources of RocksDB and of the compression libraries that it uses. */
 async function sourceDirectories() {
   const args = ['metadata', '--format-version', '1', '--locked'];
   const metadata = JSON.parse(/^\{".*/m.exec(await run('cargo', args))[0]);
@@ -84,7 +84,7 @@ async function sourceDirectories() {
   };
 }
 
-/** Joins neighbours of a kind up to `UNIT_BYTES`; the largest unit comes first, so that no processor ends with it alone. */
+/** Joins neighbouring files of the same kind up to `UNIT_BYTES`. The largest units come first, to keep all cores busy. */
 function planUnits(crate) {
   const listed = readFileSync(join(crate, 'rocksdb_lib_sources.txt'), 'utf8').trim().split('\n');
   const files = listed.map((name) => name.trim()).filter((name) => name !== 'util/build_version.cc');
@@ -110,6 +110,7 @@ async function compile(library) {
   const units = planUnits(sources.rocksdb);
   mkdirSync(dirname(library), { recursive: true });
   const cwd = mkdtempSync(join(dirname(library), 'work-')); // another clone may be compiling at the same time
+  process.on('exit', () => rmSync(cwd, { recursive: true, force: true }));
   const jobs = Math.max(1, Math.min(availableParallelism(), Math.floor(freemem() / UNIT_MEMORY)));
   try {
     await forEachConcurrently(units.entries(), jobs, async ([i, unit]) => {
@@ -119,8 +120,11 @@ async function compile(library) {
     });
     await run('ar', ['crs', 'librocksdb.a', ...units.map((_, i) => `${i}.o`)], { cwd });
     renameSync(join(cwd, 'librocksdb.a'), library);
-  } finally {
-    rmSync(cwd, { recursive: true, force: true });
+  } catch (error) {
+    throw new Failure(
+      `${error.message}\nSet ROCKSDB_COMPILE=1 to let the crate compile RocksDB, which is slower.`,
+      error.output,
+    );
   }
 }
 

@@ -11,8 +11,8 @@ import { inspect } from 'node:util';
 import { spawnGroup } from './commands.mjs';
 import { compiledPath } from './paths.mjs';
 
-/** Ends a test file that hangs. No test depends on it. */
-const WATCHDOG_MS = 20 * 60_000;
+/** After this time, a test file or a cargo command is considered to hang, and is killed. */
+export const WATCHDOG_MS = 20 * 60_000;
 /** Precedes each result on standard output, where the tests may also write. */
 const RESULT = 'eraft-test-result ';
 /** The name of an empty test that follows the tests of each file. */
@@ -20,7 +20,7 @@ const END_OF_FILE = 'end of the test file';
 
 /** A result is `{ name, error?, skip?, isTopLevel? }`. `error` and `skip` are texts. */
 export class TestProcess {
-  isRunning = true;
+  #isRunning = true;
   #child;
   #timeout;
   #events = new EventEmitter();
@@ -42,6 +42,11 @@ export class TestProcess {
     this.#child.on('close', (code, signal) => this.#onClose(code, signal));
   }
 
+  /** A failed test may have left anything behind, so its process runs no further file. */
+  get isReusable() {
+    return this.#isRunning && !this.#hasFailed;
+  }
+
   /** Runs the tests of a source file, and returns their results. */
   run(source) {
     this.#child.stdin.write(`${compiledPath(source)}\n`);
@@ -57,7 +62,7 @@ export class TestProcess {
 
   async #nextResults() {
     const watchdog = setTimeout(() => this.#child.kill('SIGKILL'), this.#timeout);
-    if (this.isRunning) await once(this.#events, 'results');
+    if (this.#isRunning) await once(this.#events, 'results');
     clearTimeout(watchdog);
     return this.#results.splice(0);
   }
@@ -68,7 +73,8 @@ export class TestProcess {
     if (json === undefined) return;
     const result = JSON.parse(json);
     if (result.name !== END_OF_FILE) return this.#add(result);
-    if (result.error !== undefined) this.#add({ name: 'the file failed to load', error: result.error });
+    if (result.error !== undefined && !this.#hasFailed)
+      this.#add({ name: 'the file failed to load', error: result.error });
     this.#events.emit('results');
   }
 
@@ -82,9 +88,9 @@ export class TestProcess {
   }
 
   #onClose(code, signal) {
-    this.isRunning = false;
+    this.#isRunning = false;
     const reason = this.#child.killed ? `was killed after ${this.#timeout / 1000} s` : `exited with ${code ?? signal}`;
-    const isExpected = this.#isClosing && code === (this.#hasFailed ? 1 : 0);
+    const isExpected = this.#hasFailed ? code === 1 : code === 0 && this.#isClosing;
     if (!isExpected) this.#add({ name: 'the test process', error: `The process ${reason}.` });
     this.#events.emit('results');
   }
@@ -98,14 +104,14 @@ export default async function* report(events) {
   }
 }
 
-function resultOf(type, { name, skip, nesting, details, message }) {
+function resultOf(type, { name, skip, todo, nesting, details, message }) {
   // An uncaught exception that belongs to no running test is reported only as a diagnostic.
   if (type === 'test:diagnostic' && /^(Error|Warning): /.test(message) && nesting === 0)
     return { name: 'activity after a test had ended', error: message };
   if (type === 'test:fail' && details.error.failureType !== 'subtestsFailed')
     return { name, error: inspect(details.error.cause ?? details.error, { depth: 4 }), isTopLevel: nesting === 0 };
   if (type === 'test:pass' && (details.type !== 'suite' || skip) && skip !== 'test name does not match pattern')
-    return { name, skip };
+    return { name, skip: skip || (todo && 'to do') };
 }
 
 async function runFilesFromInput() {

@@ -10,9 +10,7 @@ import { assertMentions } from '../support/messages.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 
-test('a process that has one processor has none to spare', {
-  skip: process.platform !== 'linux' && 'needs Linux',
-}, () => {
+test('a process that has one processor has none to spare', () => {
   const [, first = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
   const script = `console.log((await import('${NATIVE}')).loadScheduler().hasProcessorsToSpare())`;
   const said = execFileSync('taskset', ['-c', first, process.execPath, '--input-type=module', '-e', script]);

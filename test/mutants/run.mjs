@@ -8,6 +8,7 @@ import { parseArgs } from 'node:util';
 import { build } from '../../scripts/build.mjs';
 import { Failure, forEachConcurrently, run, runAsScript, runPackage } from '../../scripts/lib/commands.mjs';
 import { ADDON, compiledPath, LIBRARY, ROOT, TARGET } from '../../scripts/lib/paths.mjs';
+import { environmentOf, runsInVirtualTime } from '../tiers.mjs';
 import { mutatedSources, readMutants, recordSeed, refreshMutant, saveMutant } from './patches.mjs';
 
 const USAGE = `usage: npm run test:mutants -- [PATTERN...] [options]
@@ -112,11 +113,28 @@ async function findFailure(args, options) {
   }
 }
 
+function runTests(source, cwd, ...options) {
+  const args = ['--test-reporter=tap', ...options, compiledPath(source)];
+  return findFailure(args, { cwd, failOn: FAILED_TEST, timeout: TEST_WATCHDOG_MS, env: environmentOf(source) });
+}
+
+const baselines = new Map();
+
+/** Runs a test or a seed without a mutant, once for each `key`, because many mutants are killed by the same one. */
+function baseline(key, work) {
+  if (!baselines.has(key)) baselines.set(key, work());
+  return baselines.get(key);
+}
+
 async function killWithTests({ tests }, cwd) {
   for (const test of tests) {
-    const options = { cwd, failOn: FAILED_TEST, timeout: TEST_WATCHDOG_MS };
-    const match = await findFailure(['--test-reporter=tap', compiledPath(test)], options);
-    if (match) return { by: `${test}: ${match[1]}` };
+    const [, name] = (await runTests(test, cwd)) ?? [];
+    if (name === undefined) continue;
+    // The same test must pass without the mutant.
+    const filter = `--test-name-pattern=${name.replaceAll(/\\(.)/g, '$1').replaceAll(/[^\w ]/g, '\\$&')}`;
+    if (await baseline(`${test} ${name}`, () => runTests(test, ROOT, filter)))
+      throw new Failure(`${test} also fails without the mutant: ${name}`);
+    return { by: `${test}: ${name}` };
   }
 }
 
@@ -127,25 +145,21 @@ async function simulate({ settings }, cwd, from, count) {
   return match && { seed: Number(match[1]), by: `seed ${match[1]}: ${match[2]}` };
 }
 
-/** The result without a mutant of each seed that has killed one. Many mutants are killed by the same seed. */
-const baselines = new Map();
-
 async function killWithSimulator(mutant, cwd, seeds) {
   const kill =
     (mutant.seed && (await simulate(mutant, cwd, mutant.seed, 1))) || (await simulate(mutant, cwd, 1, seeds));
   if (!kill) return undefined;
-  const key = [kill.seed, ...mutant.settings].join(' ');
-  if (!baselines.has(key)) baselines.set(key, simulate(mutant, ROOT, kill.seed, 1));
-  const baseline = await baselines.get(key);
-  if (baseline) throw new Failure(`the simulator also fails without the mutant, at ${baseline.by}`);
+  const failure = await baseline([kill.seed, ...mutant.settings].join(' '), () => simulate(mutant, ROOT, kill.seed, 1));
+  if (failure) throw new Failure(`the simulator also fails without the mutant, at ${failure.by}`);
   return kill;
 }
 
 async function runMutants(mutants, { seeds, jobs, record }) {
-  await build();
+  delete process.env.ERAFT_SEED; // a mutant must be killed with the default seed
+  await build({ forTests: true });
   const copies = [];
   let killed = 0;
-  await forEachConcurrently(mutants, jobs, async (mutant, worker) => {
+  const runMutant = async (mutant, worker) => {
     copies[worker] ??= await new Copy(worker).create();
     const { root } = copies[worker];
     const started = performance.now();
@@ -163,7 +177,15 @@ async function runMutants(mutants, { seeds, jobs, record }) {
       if (!(error instanceof Failure)) throw error;
       print(`ERROR     ${mutant.name}: ${error.message}\n${error.output.slice(-4_000)}`);
     }
-  });
+  };
+  // Tests in real time run one at a time, so that they never run beside the compiler of another mutant.
+  const inRealTime = mutants.filter(({ tests }) => !tests.every(runsInVirtualTime));
+  await forEachConcurrently(
+    mutants.filter((mutant) => !inRealTime.includes(mutant)),
+    jobs,
+    runMutant,
+  );
+  await forEachConcurrently(inRealTime, 1, runMutant);
   print(`\n${killed} of ${mutants.length} mutants killed`);
   return killed === mutants.length ? 0 : 1;
 }
@@ -182,7 +204,9 @@ await runAsScript(import.meta, (args) => {
   const { values, positionals: patterns } = parseArgs({ args, options: OPTIONS, allowPositionals: true });
   if (values.help) return void process.stdout.write(USAGE);
   if (values.save)
-    return void print(`Saved. To undo the change, run: git restore ${saveMutant(values.save).join(' ')}`);
+    return void print(
+      `Saved. Fill in the header of a new patch, and undo the change with: git restore ${saveMutant(values.save).join(' ')}`,
+    );
   const mutants = readMutants().filter(({ name }) => patterns.length === 0 || patterns.some((p) => name.includes(p)));
   if (mutants.length === 0) throw new Failure('no mutant has such a name; --list prints them');
   if (values.list) return void print(mutants.map(({ name, bug }) => `${name}: ${bug}`).join('\n'));

@@ -4,6 +4,9 @@ inputs:
   node:
     description: The version of Node.
     default: "20"
+  cache-name:
+    description: Tells apart the caches of matrix jobs that compile different things.
+    default: ""
   test-tools:
     description: Whether to install the tools of the slower test tiers.
     default: "false"
@@ -26,7 +29,7 @@ runs:
           ~/.cargo/registry
           target/debug
           target/release
-        key: native-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/lib/rocksdb.mjs') }}
+        key: native-${{ runner.os }}-${{ runner.arch }}-${{ github.job }}-${{ inputs.cache-name }}-${{ hashFiles('Cargo.*', 'scripts/lib/rocksdb.mjs', '.github/actions/setup/action.yml') }}
         restore-keys: native-${{ runner.os }}-${{ runner.arch }}-
     # Ubuntu restricts the user namespaces in which the documentation's commands run, and has Chromium only as a snap.
     - if: inputs.test-tools == 'true'
