@@ -39,7 +39,9 @@ test('every example compiles', async () => {
   };
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, files }));
   const tsc = join(ROOT, 'node_modules/typescript/bin/tsc');
-  const compiled = await promisify(execFile)(process.execPath, [tsc, '-p', folder]).catch((e: { stdout: string }) => e);
+  const compiled = await promisify(execFile)(process.execPath, [tsc, '-p', folder]).catch((error) =>
+    assert.fail(`${error.message}${error.stdout}`),
+  );
   assert.equal(compiled.stdout, '');
 });
 

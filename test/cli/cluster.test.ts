@@ -9,7 +9,7 @@ import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
 import { cleanEnvironment, eraft, MAIN, type Ran } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, firstLine, lastLine, maskNumbers } from '../support/messages.js';
+import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -44,7 +44,7 @@ describe('a local cluster', () => {
   });
 
   test('prints addresses and three commands to try', () => {
-    assertMentions(firstLine(supervisor.stdout), 3);
+    assert.equal(numbersIn(firstLine(supervisor.stdout))[0], 3);
     assertGolden('cluster is running', maskNumbers(firstLine(supervisor.stdout)));
     for (const command of ['put greeting hello', 'get greeting', 'status']) {
       assert.match(supervisor.output, new RegExp(`npx eraft ${command} --endpoints ${supervisor.endpoints}`));

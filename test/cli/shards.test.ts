@@ -10,7 +10,7 @@ import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { eraft, type Ran } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
-import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers } from '../support/messages.js';
+import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -48,7 +48,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   before(async () => {
     supervisor = new Supervisor(folder, '--nodes', '5', '--shards', '4');
     await supervisor.ready();
-    assertMentions(firstLine(supervisor.stdout), 5, 4);
+    assert.deepEqual(numbersIn(firstLine(supervisor.stdout)).slice(0, 2), [5, 4]);
   });
   after(async () => {
     assert.equal(await supervisor.end('SIGTERM'), 0, supervisor.output);

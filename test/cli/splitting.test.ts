@@ -30,7 +30,9 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
   assert.equal((await post('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
   assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
-  assertMentions((await run('cluster', 'set', 'split-size', '1MiB')).stdout, '1.0 MiB');
+  const limits = (await run('cluster', 'set', 'split-size', '1MiB')).stdout;
+  assertMentions(limits, '1.0 MiB');
+  assertGolden('limits', limits);
 
   const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
   await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));

@@ -7,7 +7,7 @@ import { VERSION } from '../../ts/base/version.js';
 import { EXIT } from '../../ts/cli/exit.js';
 import { eraft, type Ran } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
-import { assertMentions } from '../support/messages.js';
+import { assertMentions, numbersIn } from '../support/messages.js';
 import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
@@ -69,7 +69,8 @@ test(
             .split('\n')
             .slice(2 + cluster.ids.length);
         const [pending = ''] = await remarks();
-        assertMentions(pending, before + 1, leader, VERSION);
+        assertMentions(pending, VERSION);
+        assert.deepEqual(numbersIn(pending).slice(0, 2), [before + 1, leader]);
 
         await run('node', 'lead', String(one));
         await cluster.exchange(leader, next);

@@ -43,7 +43,7 @@ test('every call is told which entry cannot be applied, at each start anew', { t
     const why = (error: unknown): boolean => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_FAILED', String(error));
       assertMentions(error.message, 'ERAFT_CANNOT_APPLY', index, UNKNOWN_KIND);
-      assertGolden('entry of an unknown kind', error.message);
+      assertGolden('entry of an unknown kind', error.message.replaceAll(new RegExp(`\\b${index}\\b`, 'g'), '<index>'));
       return true;
     };
     await assert.rejects(store.put('b', '2'), why);

@@ -50,7 +50,10 @@ doorTest('commands answer as those of Redis do', async ({ port, store, redis, me
 
 doorTest(
   'the state machine knows each command that the door sends there, and the documentation names all',
-  async ({ port }) => {
+  async ({ port, redis }) => {
+    // Redis defines these replies. This shows that the pattern below still recognizes them.
+    for (const script of ["redis.call('nosuch')", "redis.call('get')"])
+      await assert.rejects(redis.eval(script, 0), /from script/);
     for (const [name, { arity, logged }] of COMMANDS) {
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);

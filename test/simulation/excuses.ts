@@ -14,7 +14,7 @@ export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'othe
 
 /**
  * Classifies a failure of the storage. The native engine reports all of them as ERAFT_FAILED, so only the text tells
- * them apart. coverage.test.ts fails if the patterns for the store no longer match.
+ * them apart. excuses.test.ts fails if a pattern no longer matches.
  */
 export function failedOperation({ message }: Error): FailedOperation {
   if (/the store .*cannot be written/.test(message)) return 'store-write';

@@ -43,9 +43,14 @@ function ask(child: ChildProcess, seed: number, settings: readonly string[]): Pr
       child.removeAllListeners();
       resolve(result);
     };
-    const timer = setTimeout(() => settle(dead(seed, settings, `Watchdog: no verdict within ${WATCHDOG_MS} ms`)), WATCHDOG_MS);
+    const timer = setTimeout(
+      () => settle(dead(seed, settings, `Watchdog: no verdict within ${WATCHDOG_MS} ms`)),
+      WATCHDOG_MS,
+    );
     child.on('message', (result) => settle(result as Result));
-    child.on('exit', (code, signal) => settle(dead(seed, settings, `Process: the process ended with ${signal ?? code}`)));
+    child.on('exit', (code, signal) =>
+      settle(dead(seed, settings, `Process: the process ended with ${signal ?? code}`)),
+    );
     child.send({ seed, settings });
   });
 }

@@ -1,6 +1,6 @@
 // Golden files: expected text that is regenerated, not edited, when the wording of a message changes.
 import assert from 'node:assert/strict';
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, realpathSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -14,6 +14,8 @@ export type AssertGolden = (label: string, text: string) => void;
 
 /**
  * Returns the assertion for the golden file of a test file: `foo.golden`, next to `foo.test.ts`.
+ *
+ * Updating keeps sections that are no longer used: delete the file first to drop them.
  *
  * Use it only where no code or value identifies the behaviour, and assert the code as well. Temporary directories and
  * the ports of addresses are masked; the caller masks any other part of the text that varies between runs.
@@ -29,6 +31,7 @@ export function goldenFile(testModuleUrl: string): AssertGolden {
   const updated = new Set<string>();
   return (label, text) => {
     const actual = mask(text).trimEnd();
+    assert.notEqual(actual, '', `"${label}": there is no text to compare`);
     // A label that is used twice is rewritten only once, so that text that varies fails during the update.
     if (UPDATE_GOLDEN && !updated.has(label)) {
       updated.add(label);
@@ -42,9 +45,16 @@ export function goldenFile(testModuleUrl: string): AssertGolden {
   };
 }
 
+/** Replaces the path of each temporary directory of a test with `<tmp>`. */
+export function maskTemporaryDirectories(text: string): string {
+  const parents = [realpathSync(tmpdir()), tmpdir()].map((path) => path.replaceAll(/\W/g, '\\$&'));
+  return text.replaceAll(new RegExp(`(${parents.join('|')})/eraft-[\\w-]+`, 'g'), '<tmp>');
+}
+
 function mask(text: string): string {
-  const temporary = new RegExp(`${tmpdir().replaceAll(/\W/g, '\\$&')}/eraft-[\\w-]+`, 'g');
-  return text.replaceAll(temporary, '<tmp>').replaceAll(/(\d+\.\d+\.\d+\.\d+|localhost|\]):\d+/g, '$1:<port>');
+  return maskTemporaryDirectories(text)
+    .replaceAll(/[^:\n]+(?= \(os error \w+\))/g, ' <text of the C library>')
+    .replaceAll(/(\d+\.\d+\.\d+\.\d+|localhost|\]):\d+/g, '$1:<port>');
 }
 
 function parse(text: string): Map<string, string> {

@@ -1,17 +1,13 @@
 // Assertions on messages that need no edit when a message is reworded: codes, the values it names, and golden text.
 import assert from 'node:assert/strict';
-import { tmpdir } from 'node:os';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
-import type { AssertGolden } from './golden.js';
+import { type AssertGolden, maskTemporaryDirectories } from './golden.js';
 
 /** Replaces hexadecimal ids and numbers, for text that names node ids, indexes, sizes or times that may vary. */
 export function maskNumbers(text: string): string {
-  const withoutIds = text.replaceAll(/\b[0-9a-f]{16,}\b/g, '<id>');
-  // Digits in the path of the temporary directory stay, so that goldenFile still recognizes and masks that path.
-  return withoutIds
-    .split(tmpdir())
-    .map((part) => part.replaceAll(/\d+/g, 'N'))
-    .join(tmpdir());
+  return maskTemporaryDirectories(text)
+    .replaceAll(/\b[0-9a-f]{16,}\b/g, '<id>')
+    .replaceAll(/\d+/g, 'N');
 }
 
 /** Asserts that `text` contains each value as a whole token, in any order: 3 matches neither "13" nor "0.3". */
@@ -25,6 +21,11 @@ export function mentions(text: string, ...values: readonly (string | number)[]):
     const escaped = String(value).replaceAll(/\W/g, '\\$&');
     return new RegExp(`(?<!\\w|\\d\\.)${escaped}(?!\\w|\\.\\d)`).test(text);
   });
+}
+
+/** The whole numbers in `text`, in order. */
+export function numbersIn(text: string): number[] {
+  return (text.match(/\d+/g) ?? []).map(Number);
 }
 
 export function firstLine(text: string): string {

@@ -7,7 +7,7 @@ export const SEED = Number(process.env.ERAFT_SEED || 1);
 if (!Number.isInteger(SEED) || SEED < 1 || SEED > 2 ** 30)
   throw new RangeError(`ERAFT_SEED must be a whole number from 1 to 2^30, not "${process.env.ERAFT_SEED}"`);
 
-/** Returns `defaults` when `ERAFT_SEED` is 1, and as many other seeds when it is not. */
+/** Returns the seeds of a test: its `defaults`, each shifted by `ERAFT_SEED` - 1. */
 export function seeds(...defaults: readonly number[]): number[] {
   return defaults.map((seed) => seed + SEED - 1);
 }

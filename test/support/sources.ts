@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** The clone. This file runs from build/test/checks. */
+/** The clone. This file runs from build/test/support. */
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export function readText(path: string): string {

@@ -69,7 +69,7 @@ for (const server of FRONTS) {
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(end) / 1_000}$`, 'm'));
 
     // uWebSockets.js closes the connection without an answer, so the client retries until its timeout.
-    const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 1_000 : timeoutMs });
+    const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 5_000 : timeoutMs });
     const plain = await rejectionMessage(connecting, server === 'uws' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS');
     assertGolden(`client: no TLS, ${server}`, plain);
     assert.doesNotMatch(await knock(address, undefined, get('/v1/kv/a')), /200/);

@@ -57,6 +57,7 @@ storesTest('a node starts only with its own certificate, and never tells its key
   assert.ok(!encoded.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
   // Whether the key is also too long for a file name depends on its random bytes.
   assertMentions(encoded, 'tls.key');
+  assertGolden('start: encoded key', encoded.split(':')[0] ?? '');
 });
 
 storesTest('only its certificate speaks for a member, whoever has called', async (open) => {

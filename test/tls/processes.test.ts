@@ -82,7 +82,9 @@ test('a cluster turns TLS on node by node, and no write is lost or fails', { tim
         eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(alice.stdout)]);
       assert.equal(Number((await asAlice('get', 'count')).stdout), plain + encrypted);
       assert.equal((await asAlice('backup', join(dir, 'backup'))).code, 0);
-      assertMentions((await eraft(['status', '-e', endpoints])).stderr, '--tls-ca');
+      const { stderr } = await eraft(['status', '-e', endpoints.split(',')[0] ?? '']);
+      assertMentions(stderr, '--tls-ca');
+      assertGolden('CLI without TLS', stderr);
       const plainAnswer = (port: number): Promise<string> => knock(`127.0.0.1:${port}`, undefined, 'hello');
       for (const id of IDS) {
         assertGolden('client port', clientRefusal(await plainAnswer(portOf(id))));

@@ -6,7 +6,7 @@ import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitLines } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions, maskNumbers } from '../../support/messages.js';
+import { maskNumbers, numbersIn } from '../../support/messages.js';
 import { seededBytes } from '../../support/seeds.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 
@@ -193,7 +193,7 @@ test('load makes no more than four shards for each node, be it on keys that are 
   const read = () => store.client.get(numbered(store.below(1_000)));
   await load(store, 10 * AFTER_MS, () => Promise.all([read(), read(), read()]));
   const remarks = await remarksOf(store);
-  assertMentions(remarks, 8);
+  for (const remark of remarks.split('\n')) assert.ok(numbersIn(remark).slice(1).includes(8), remark);
   // How many shards are over the limit at this moment varies.
   assertGolden('too many splits by load', [...new Set(maskNumbers(remarks).split('\n'))].join('\n'));
   assert.equal((await shardsOf(store)).length, 2 + 8);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
-import { assertMentions, goldenErrors, maskNumbers } from '../../support/messages.js';
+import { assertMentions, goldenErrors } from '../../support/messages.js';
 import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 
@@ -73,7 +73,7 @@ test('without a majority of the voters a node is ready while any shard is led, a
   assert.deepEqual([service.isLeaderless('0'), service.isLeaderless('9')], [true, false]);
   const named = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
     mentions: [`${first}`, 1],
-    mask: maskNumbers,
+    mask: (message) => message.replaceAll(/\d+ s\b/g, 'N s'),
   });
   await assert.rejects(store.wait(store.text.get('0', { timeoutMs: 1_000 })), named);
   await store.crash(5, 6);
