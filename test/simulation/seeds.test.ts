@@ -7,8 +7,7 @@ import { runJobs } from './jobs.js';
 import type { Result } from './run-seed.js';
 import { Summary } from './summary.js';
 
-/** .ci/run also simulates the 50 seeds after these. */
-const SEEDS = 50;
+const SEEDS = 100;
 const FAILURES_MAX = 5;
 
 test(`${SEEDS} clusters keep what Raft and eraft promise, and recover`, async (t) => {
