@@ -33,7 +33,8 @@ const OPTIONS = {
 };
 
 const TEST_WATCHDOG_MS = 10 * 60_000;
-const FAILED_TEST = /^ *not ok \d+ - (.*)\n/m;
+/** A failed test in TAP, or V8's report that the process has run out of memory. */
+const FAILED_TEST = /^ *(?:not ok \d+ -|FATAL ERROR:) (.*)\n/m;
 const FAILED_SEED = /^seed (\d+) failed: (.*)\n/m;
 /** A mutant may leave code unused, and compiling it fast matters more than running it fast. */
 const CARGO_OPTIONS = ['opt-level=1', 'incremental=true', 'codegen-units=256'].flatMap((setting) =>

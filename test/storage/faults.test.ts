@@ -95,6 +95,26 @@ test('lost power keeps what was reported durable, and only that is promised', as
   }
 });
 
+test('a frame that a power failure tears between its write and its sync is dropped, not reported as damage', async () => {
+  const lastIndexes = new Set<number>();
+  for (let seed = 0; seed < 20; seed++) {
+    const name = `torn-${seed}`;
+    const held = await Held.open(simulated(name, seed));
+    held.submit(puts({ synced: '1' }));
+    settle(held.storage);
+    held.submit(puts({ torn: 'x'.repeat(2_000) })); // several sectors, of which any may reach the disk
+    held.storage.failOperation(2, 'power-loss'); // the first operation is the write
+    settle(held.storage);
+    assert.equal(held.storage.poll().durable, 1);
+    held.storage.crash(seed);
+    const again = await Held.open(simulated(name, seed + 100));
+    lastIndexes.add(again.index);
+    await again.close();
+    forgetMemory(name);
+  }
+  assert.equal(Math.min(...lastIndexes), 1);
+});
+
 test('a failed write or sync ends the storage, with the reason; it is never retried', async () => {
   const held = await Held.open(simulated('failing', 1));
   held.submit(puts({ a: '1' }));
