@@ -1,6 +1,7 @@
 // Mutation tests: each patch in this directory is a bug that the simulator or a named test must detect.
 //
 // The mutants are applied to copies of the clone in target/mutants, so an interrupted run leaves the sources intact.
+// Two runs in the same clone would share those copies, so start only one at a time.
 import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
