@@ -1,3 +1,16 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+    inputs:
+      seed:
+        description: The ERAFT_SEED of a run to replay. Leave it empty for a new seed.
+
+permissions:
+  contents: read
+
 jobs:
   nightly:
     runs-on: ubuntu-24.04
