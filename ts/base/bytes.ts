@@ -1,32 +1,34 @@
-// Keys and values as users give them, and as they travel.
+// Helpers for keys and values, which users pass as strings or byte arrays.
 import { types } from 'node:util';
 import { KiB } from './limits.js';
 
-/** A key or a value: text stands for its UTF-8. Always copied before the call that takes it returns. */
+/** A key or a value. A string is encoded as UTF-8. Methods copy the bytes before they return. */
 export type Bytes = string | Uint8Array;
 
-/** Bytes in memory of their own: `Uint8Array<ArrayBuffer>`, spelt so that TypeScript before 5.7 reads it as `Uint8Array`. */
+/**
+ * A byte array that is not backed by shared memory: `Uint8Array<ArrayBuffer>`, written so that TypeScript before 5.7
+ * reads it as `Uint8Array`.
+ */
 export type OwnBytes = ReturnType<Uint8Array['slice']>;
 
 const isWellFormedNatively = (String.prototype as { isWellFormed?: (this: string) => boolean }).isWellFormed;
 
-/** True when `text` has no lone surrogate, hence a UTF-8 form that leads back to it. */
+/** Returns whether `text` has no lone surrogate, and so survives a round trip through UTF-8. */
 export function isWellFormed(text: string): boolean {
   if (isWellFormedNatively !== undefined) return isWellFormedNatively.call(text);
   return !/\p{Surrogate}/u.test(text);
 }
 
 /**
- * Checks an argument that should be `Bytes`.
+ * Asserts that an argument is a string or a `Uint8Array`.
  *
- * @param what - names the argument in the message
- * @throws TypeError for other types, and for text with a lone surrogate, which UTF-8 cannot express
+ * @throws TypeError for any other type, and for a string with a lone surrogate, which UTF-8 cannot encode.
  */
 export function demandBytes(value: unknown, what: string): asserts value is Bytes {
   if (typeof value === 'string') {
-    if (!isWellFormed(value)) throw new TypeError(`${what} is not well-formed UTF-16: it holds a lone surrogate`);
+    if (!isWellFormed(value)) throw new TypeError(`${what} is not well-formed UTF-16: it contains a lone surrogate`);
   } else if (!types.isUint8Array(value)) {
-    // Also one of another realm, as tests and sandboxes make them: `instanceof` would refuse that.
+    // Unlike `instanceof`, `isUint8Array` accepts arrays from other realms, such as test runners and sandboxes.
     throw new TypeError(`${what} must be a string or a Uint8Array, not ${nameOfType(value)}`);
   }
 }
@@ -37,12 +39,12 @@ function nameOfType(value: unknown): string {
   return value.constructor?.name ?? 'object';
 }
 
-/** How many bytes `value` has as UTF-8. */
+/** Returns the length of `value` in bytes. A string is measured as UTF-8. */
 export function byteLength(value: Bytes): number {
   return typeof value === 'string' ? Buffer.byteLength(value, 'utf8') : value.length;
 }
 
-/** The bytes of `value` in memory of their own. */
+/** Copies `value` into a new buffer. */
 export function copyBytes(value: Bytes): OwnBytes {
   if (typeof value !== 'string') return new Uint8Array(value);
   const bytes = new Uint8Array(Buffer.byteLength(value, 'utf8'));
@@ -50,7 +52,7 @@ export function copyBytes(value: Bytes): OwnBytes {
   return bytes;
 }
 
-/** Text with one code unit for each byte: it sorts as the bytes do, and can be the key of a `Map`. */
+/** Returns a string with one code unit per byte. It sorts in byte order and can be used as a `Map` key. */
 export function toLatin1(bytes: Uint8Array): string {
   const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   return buffer.toString('latin1');
@@ -60,7 +62,10 @@ export function fromLatin1(text: string): Buffer {
   return Buffer.from(text, 'latin1');
 }
 
-/** Unsigned bytewise order, a prefix first: negative, 0 or positive. JavaScript's `<` on strings differs from it. */
+/**
+ * Compares in unsigned lexicographic order, and returns a negative number, zero or a positive number. This order
+ * differs from that of `<` on JavaScript strings.
+ */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return Buffer.compare(a, b);
 }
@@ -69,7 +74,10 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && Buffer.compare(a, b) === 0;
 }
 
-/** The least byte string above every one that starts with `prefix`; undefined when there is none (empty, or all 0xff). */
+/**
+ * Returns the exclusive upper bound of the keys that start with `prefix`. Returns undefined if there is no bound,
+ * because the prefix is empty or all 0xff.
+ */
 export function prefixEnd(prefix: Uint8Array): OwnBytes | undefined {
   let length = prefix.length;
   while (length > 0 && prefix[length - 1] === 0xff) length--;
@@ -80,9 +88,9 @@ export function prefixEnd(prefix: Uint8Array): OwnBytes | undefined {
 }
 
 /**
- * The least key above `key` among keys of at most `keyBytesMax` bytes; undefined when there is none.
+ * Returns the smallest key of at most `keyBytesMax` bytes that is greater than `key`, or undefined if there is none.
  *
- * A key of full length has no longer one above it, so its successor is that of its prefix range.
+ * A key of maximum length cannot be extended, so its next key is the end of its prefix range.
  */
 export function successor(key: Uint8Array, keyBytesMax: number): OwnBytes | undefined {
   if (key.length >= keyBytesMax) return prefixEnd(key);
@@ -91,11 +99,14 @@ export function successor(key: Uint8Array, keyBytesMax: number): OwnBytes | unde
   return next;
 }
 
-/** How JSON says bytes: text as it is, and the rest as base64. */
+/** The JSON representation of bytes: a string for UTF-8 text, and base64 for binary data. */
 export type JsonBytes = string | { readonly base64: string };
 
 const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-/** Larger values with a zero byte are no text. As text, a megabyte of zeros would be six, and take 30 ms of everybody's time. */
+/**
+ * Larger values that contain a zero byte are treated as binary. JSON escapes each zero as six characters, so a megabyte
+ * of zeros would block the event loop for about 30 ms.
+ */
 const TEXT_WITH_ZEROS_BYTES_MAX = 4 * KiB;
 
 export function jsonBytes(bytes: Uint8Array): JsonBytes {
@@ -103,7 +114,7 @@ export function jsonBytes(bytes: Uint8Array): JsonBytes {
     try {
       return STRICT_TEXT.decode(bytes);
     } catch {
-      // it is not UTF-8
+      // Not valid UTF-8: fall back to base64.
     }
   }
   return { base64: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64') };

@@ -1,4 +1,4 @@
-// Time and chance as values that are handed in, so that a whole cluster can run in virtual time.
+// Injectable sources of time and randomness, so that the simulator can run a whole cluster in virtual time.
 import { clearTimeout, now, setImmediate, setTimeout } from './timers.js';
 
 export interface Timer {
@@ -6,18 +6,18 @@ export interface Timer {
 }
 
 export interface Clock {
-  /** Milliseconds, monotonic, with fractions. Only differences mean anything. */
+  /** Returns monotonic time in fractional milliseconds, from an arbitrary origin. */
   now(): number;
-  /** Calls `run` once, `ms` milliseconds from now at the earliest. */
+  /** Calls `callback` once, after at least `ms` milliseconds. */
   after(ms: number, run: () => void): Timer;
-  /** Calls `run` once, when what has arrived by now has been handled. */
+  /** Calls `callback` once at the end of this event-loop turn, after pending I/O events have been handled. */
   endOfTurn(run: () => void): void;
 }
 
-/** 0 <= x < 1. */
+/** Returns a random number in [0, 1). */
 export type Random = () => number;
 
-/** @param options.keepAlive - whether a pending timer keeps the process running */
+/** Returns the real clock. `options.keepAlive` sets whether a pending timer keeps the process running. */
 export function systemClock(options: { readonly keepAlive: boolean }): Clock {
   return {
     now,
@@ -32,7 +32,7 @@ export function systemClock(options: { readonly keepAlive: boolean }): Clock {
   };
 }
 
-/** The same clock, but what its callbacks throw goes to `onError` instead of ending the process. */
+/** Wraps `clock` so that exceptions from its callbacks are passed to `onError` instead of crashing the process. */
 export function guarded(clock: Clock, onError: (error: unknown) => void): Clock {
   const guard = (run: () => void) => (): void => {
     try {

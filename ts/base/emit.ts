@@ -1,13 +1,13 @@
-// Code of users that eraft calls: listeners and loggers.
+// Isolates eraft from exceptions in user-supplied event listeners and loggers.
 import type { EventEmitter } from 'node:events';
 import type { Logger } from './logger.js';
 
-/** Emits an event to listeners of users. What one of them throws surfaces as an uncaught exception and stops nothing here. */
+/** Emits an event. An exception from a listener is rethrown later as an uncaught exception, not into the caller. */
 export function emitSafely(events: EventEmitter, name: string, ...args: readonly unknown[]): void {
   apart(() => events.emit(name, ...args));
 }
 
-/** A logger of the user, which may throw, too. */
+/** Wraps a user's logger so that its exceptions are rethrown later as uncaught exceptions, not into the caller. */
 export function safeLogger(logger: Logger): Logger {
   return {
     debug: (message, fields) => apart(() => logger.debug(message, fields)),

@@ -1,83 +1,145 @@
-// Every error that a user of eraft can meet, in one table. docs/errors.md is checked against it.
+// All error codes that eraft reports to users. A test checks docs/errors.md against this table.
 
-/** May the write have happened? `varies`: the error carries it. `none`: not about a write. */
+/**
+ * The write outcome that an error code implies. With `varies`, each error carries its own outcome. With `none`, the
+ * code does not concern a write.
+ */
 type OutcomeFact = 'not-applied' | 'unknown' | 'varies' | 'none';
 
 interface ErrorFacts {
-  /** On the wire; never reused. */
+  /** The number that represents the code in the wire protocol. Numbers are never reused. */
   readonly wire: number;
-  /** Calling again is safe. Never true where the outcome of a write may be unknown. */
+  /** Whether a retry is safe. Never true if the outcome of a write may be unknown. */
   readonly retryable: boolean;
   readonly outcome: OutcomeFact;
 }
 
+/**
+ * The properties of every error code. See docs/errors.md for causes and remedies.
+ *
+ * - `wire`: the code's number in the wire protocol.
+ * - `retryable`: whether it is safe to repeat the call.
+ * - `outcome`: `'not-applied'` if a failed write had no effect, `'unknown'` if it may have been applied, `'varies'` if
+ *   that depends on the individual error, and `'none'` if the code does not concern a write.
+ *
+ * @example
+ * ERRORS.ERAFT_TIMEOUT.outcome; // 'unknown'
+ */
 export const ERRORS = {
-  // Asked in the wrong place, or at the wrong time.
+  // ---- Routing, availability and timing
+
+  /** The request needs the leader, and reached another node. */
   ERAFT_NOT_LEADER: { wire: 1, retryable: true, outcome: 'not-applied' },
-  ERAFT_UNAVAILABLE: { wire: 2, retryable: true, outcome: 'not-applied' }, // no leader or no connection; nothing was sent
-  ERAFT_OVERLOADED: { wire: 3, retryable: true, outcome: 'not-applied' }, // refused at the door
+  /** No leader or no connection. */
+  ERAFT_UNAVAILABLE: { wire: 2, retryable: true, outcome: 'not-applied' },
+  /** Rejected by admission control. */
+  ERAFT_OVERLOADED: { wire: 3, retryable: true, outcome: 'not-applied' },
+  /** A full disk prevents writes. */
   ERAFT_DISK_FULL: { wire: 4, retryable: true, outcome: 'not-applied' },
-  ERAFT_TIMEOUT: { wire: 5, retryable: false, outcome: 'unknown' }, // a write was sent and not answered in time
+  /** A sent write got no response in time. */
+  ERAFT_TIMEOUT: { wire: 5, retryable: false, outcome: 'unknown' },
+  /** A read got no response in time. */
   ERAFT_READ_TIMEOUT: { wire: 6, retryable: true, outcome: 'none' },
-  ERAFT_OUTCOME_UNKNOWN: { wire: 7, retryable: false, outcome: 'unknown' }, // a leader was lost with the write in its log
-  ERAFT_SESSION_EXPIRED: { wire: 8, retryable: false, outcome: 'unknown' }, // read before you write again
-  ERAFT_SEQUENCE_GAP: { wire: 9, retryable: true, outcome: 'not-applied' }, // an earlier batch of the session is missing
-  ERAFT_SNAPSHOT_LOST: { wire: 10, retryable: true, outcome: 'none' }, // the pinned view of a scan is gone
-  ERAFT_ABORTED: { wire: 11, retryable: false, outcome: 'varies' }, // the caller's signal
+  /** The leader was lost with the write in its log. */
+  ERAFT_OUTCOME_UNKNOWN: { wire: 7, retryable: false, outcome: 'unknown' },
+  /** Read the keys before writing again. */
+  ERAFT_SESSION_EXPIRED: { wire: 8, retryable: false, outcome: 'unknown' },
+  /** An earlier batch of the session is missing. */
+  ERAFT_SEQUENCE_GAP: { wire: 9, retryable: true, outcome: 'not-applied' },
+  /** A scan's read snapshot was released. */
+  ERAFT_SNAPSHOT_LOST: { wire: 10, retryable: true, outcome: 'none' },
+  /** The caller's AbortSignal fired. */
+  ERAFT_ABORTED: { wire: 11, retryable: false, outcome: 'varies' },
+  /** The store or client was closed. */
   ERAFT_CLOSED: { wire: 12, retryable: false, outcome: 'varies' },
-  ERAFT_NOT_HERE: { wire: 13, retryable: true, outcome: 'not-applied' }, // the keys are in another shard now; no caller hears it
-  ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' }, // a watch cannot go on from its cursor
+  /** Stale route; retried internally. */
+  ERAFT_NOT_HERE: { wire: 13, retryable: true, outcome: 'not-applied' },
+  /** A watch cannot resume at its cursor. */
+  ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' },
+  /** The lock was not acquired in time. */
   ERAFT_LOCK_TAKEN: { wire: 15, retryable: true, outcome: 'not-applied' },
-  ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' }, // the reason of `Held.lost`
-  ERAFT_KEY_LENT: { wire: 19, retryable: true, outcome: 'not-applied' }, // to a transaction in another shard; no caller hears it
-  // The request itself.
+  /** The abort reason of `Lock.lost`. */
+  ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' },
+  /** A cross-shard transaction has locked the key; retried internally. */
+  ERAFT_KEY_LENT: { wire: 19, retryable: true, outcome: 'not-applied' },
+
+  // ---- Invalid requests
+
   ERAFT_KEY_EMPTY: { wire: 20, retryable: false, outcome: 'not-applied' },
   ERAFT_KEY_TOO_LARGE: { wire: 21, retryable: false, outcome: 'not-applied' },
   ERAFT_VALUE_TOO_LARGE: { wire: 22, retryable: false, outcome: 'not-applied' },
   ERAFT_BATCH_TOO_LARGE: { wire: 23, retryable: false, outcome: 'not-applied' },
   ERAFT_FRAME_TOO_LARGE: { wire: 24, retryable: false, outcome: 'not-applied' },
-  ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' }, // malformed
-  ERAFT_NOT_A_NUMBER: { wire: 26, retryable: false, outcome: 'not-applied' }, // increment of something else
-  ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' }, // a result would pass a limit
-  ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' }, // no common protocol version or feature level
+  /** A malformed request. */
+  ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' },
+  /** Increment of a non-integer. */
+  ERAFT_NOT_A_NUMBER: { wire: 26, retryable: false, outcome: 'not-applied' },
+  /** A result would exceed a limit. */
+  ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' },
+  /** No common protocol version or feature level. */
+  ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' },
+  /** The remote node belongs to another cluster. */
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
-  // The caller.
+
+  // ---- Authentication and authorization
+
+  /** The credentials are missing or invalid. */
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
+  /** The user lacks the required permission. */
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
-  ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' }, // a certificate, or TLS on one side alone
-  // The replica and its environment.
+  /** A bad certificate, or TLS on only one side. */
+  ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' },
+
+  // ---- The node and its environment
+
+  /** An option or the installation is invalid. */
   ERAFT_CONFIG: { wire: 40, retryable: false, outcome: 'none' },
+  /** The data directory is already in use. */
   ERAFT_DATA_LOCKED: { wire: 41, retryable: false, outcome: 'none' },
-  ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' }, // the folder of another cluster or replica
+  /** The data directory belongs to another cluster or node. */
+  ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' },
+  /** Stored data is corrupt. */
   ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'none' },
-  ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' }, // written by a newer eraft
-  ERAFT_DATA_MISSING: { wire: 51, retryable: false, outcome: 'none' }, // no store where one must exist
-  ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' }, // permission, missing folder, device
+  /** Written by a newer version of eraft. */
+  ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' },
+  /** An expected store does not exist. */
+  ERAFT_DATA_MISSING: { wire: 51, retryable: false, outcome: 'none' },
+  /** A permission, path or device error. */
+  ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' },
   ERAFT_PORT_IN_USE: { wire: 46, retryable: false, outcome: 'none' },
-  ERAFT_REPLICA_UNKNOWN: { wire: 47, retryable: false, outcome: 'none' }, // an emptied disk under a known id
-  ERAFT_REPLICA_TWICE: { wire: 49, retryable: false, outcome: 'none' }, // two processes run as one replica
-  ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' }, // the replica has failed and answers nothing any more
-  ERAFT_CANNOT_APPLY: { wire: 50, retryable: false, outcome: 'none' }, // the cause of such a failure that no restart mends
+  /** An empty data directory under an existing node id. */
+  ERAFT_REPLICA_UNKNOWN: { wire: 47, retryable: false, outcome: 'none' },
+  /** Two processes use the same node id. */
+  ERAFT_REPLICA_TWICE: { wire: 49, retryable: false, outcome: 'none' },
+  /** The node has failed and serves no requests. */
+  ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' },
+  /** A committed entry cannot be applied, even after a restart. */
+  ERAFT_CANNOT_APPLY: { wire: 50, retryable: false, outcome: 'none' },
 } as const satisfies Record<string, ErrorFacts>;
 
+/** The value of {@link EraftError.code}: one of the keys of {@link ERRORS}. */
 export type ErrorCode = keyof typeof ERRORS;
 
 export function isErrorCode(text: unknown): text is ErrorCode {
   return typeof text === 'string' && Object.hasOwn(ERRORS, text);
 }
 
+/** The outcome of a failed write: `'not-applied'` if it had no effect, or `'unknown'` if it may have been applied. */
 export type Outcome = 'not-applied' | 'unknown';
 
+/** Optional details for the {@link EraftError} constructor. */
 export interface ErrorDetails {
+  /** The underlying error. */
   readonly cause?: unknown;
-  /** Only, and always, for codes whose outcome `varies`. */
+  /** The outcome of the write. Required for codes whose outcome is `'varies'`, and ignored for all others. */
   readonly outcome?: Outcome | undefined;
-  /** The leader, when known. */
+  /** The current leader, if it is known. */
   readonly leader?: { readonly id: number; readonly address: string } | undefined;
-  /** The shard whose keys a transaction could not get. */
+  /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard?: number | undefined;
-  /** For sizes over a limit. */
+  /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes?: number | undefined;
+  /** The limit in bytes, if a size limit was exceeded. */
   readonly bytesMax?: number | undefined;
 }
 
@@ -86,12 +148,31 @@ const BY_WIRE = new Map<number, ErrorCode>(
   Object.entries(ERRORS).map(([code, facts]) => [facts.wire, code as ErrorCode]),
 );
 
-/** What every method of eraft rejects with, wrong argument types aside (`TypeError`, `RangeError`). */
+/**
+ * The error with which eraft's operations fail. Invalid arguments cause a `TypeError` or `RangeError` instead.
+ *
+ * Branch on {@link EraftError.code}, because messages may change. After a failed write, {@link EraftError.outcome}
+ * shows whether the write may have been applied. `name` is `'AbortError'` for `ERAFT_ABORTED`, and `'EraftError'`
+ * otherwise.
+ *
+ * @example
+ * try {
+ *   await store.put('greeting', 'hello');
+ * } catch (error) {
+ *   if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
+ *   // The write may have been applied. Read the key to find out.
+ * }
+ */
 export class EraftError extends Error {
+  /** The stable identifier of the failure. See {@link ERRORS}. */
   readonly code: ErrorCode;
+  /** The current leader's id and address, if they are known. */
   readonly leader: { readonly id: number; readonly address: string } | undefined;
+  /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard: number | undefined;
+  /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes: number | undefined;
+  /** The limit in bytes, if a size limit was exceeded. */
   readonly bytesMax: number | undefined;
   readonly #outcome: Outcome | undefined;
 
@@ -108,23 +189,29 @@ export class EraftError extends Error {
     Object.defineProperty(this, BRAND, { value: true });
   }
 
-  /** Calling again is safe: never true for a write that may have happened. */
+  /** Whether it is safe to repeat the call. Never true for a write that may have been applied. */
   get retryable(): boolean {
     return ERRORS[this.code].retryable;
   }
 
-  /** For writes: `not-applied`, or `unknown` when it may have happened. `undefined` for everything else. */
+  /**
+   * For a failed write, `'not-applied'` if it had no effect, or `'unknown'` if it may have been applied. Undefined for
+   * errors that do not concern a write.
+   */
   get outcome(): Outcome | undefined {
     return this.#outcome;
   }
 
-  /** True for an EraftError of any loaded copy of this package. */
+  /**
+   * Returns whether `error` is an `EraftError`. Unlike `instanceof`, this also recognizes errors from another loaded
+   * copy of the package.
+   */
   static is(error: unknown): error is EraftError {
     return typeof error === 'object' && error !== null && BRAND in error;
   }
 }
 
-/** The code with this number on the wire; undefined for one that this version does not know. */
+/** Returns the error code for a wire number, or undefined if this version does not know the number. */
 export function errorCodeOf(wire: number): ErrorCode | undefined {
   return BY_WIRE.get(wire);
 }

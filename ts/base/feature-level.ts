@@ -1,18 +1,18 @@
-/** What every replica of a cluster must understand before one of them uses it. docs/upgrades.md explains it. */
+/** A version of replicated behavior, which all nodes must support before any node uses it. See docs/upgrades.md. */
 export interface FeatureLevel {
   readonly number: number;
-  /** The first version of eraft that understands it. */
+  /** The first version of eraft that supports this level. */
   readonly since: string;
 }
 
-/** A version of eraft, as it knows itself. */
+/** A version of eraft and the feature levels that it supports. */
 export interface Build {
   readonly version: string;
-  /** In which it can run, ascending. */
+  /** In ascending order. */
   readonly levels: readonly [FeatureLevel, ...FeatureLevel[]];
 }
 
-/** The same, as it tells others. */
+/** The summary of a `Build` that a node sends to its peers. */
 export interface BuildInfo {
   readonly version: string;
   readonly levelMin: number;
@@ -27,18 +27,18 @@ export function highestOf(levels: Build['levels']): FeatureLevel {
   return levels.at(-1) ?? levels[0];
 }
 
-/** Why this version has no place where `level` is in force, and what to do; '' = it understands it. */
+/** Returns an error message if the build is too old for the cluster's feature level, and '' otherwise. */
 export function whyTooOld({ number, since }: FeatureLevel, { version, levelMax }: Omit<BuildInfo, 'levelMin'>): string {
   if (levelMax >= number) return '';
-  return `eraft ${version} does not understand feature level ${number}, which is in force: install eraft ${since} or newer`;
+  return `eraft ${version} does not support the active feature level ${number}: install eraft ${since} or newer`;
 }
 
-/** Why this version cannot take part where `level` is in force, and what to do; '' = it can. */
+/** Returns an error message if the build is too old or too new for the cluster's feature level, and '' otherwise. */
 export function whyNotIn(level: FeatureLevel, build: BuildInfo): string {
   const { version, levelMin } = build;
   if (levelMin <= level.number) return whyTooOld(level, build);
   return (
-    `eraft ${version} needs feature level ${levelMin}, and ${level.number} is in force: ` +
-    'first bring all replicas to a version in between, which understands both'
+    `eraft ${version} requires feature level ${levelMin}, but the active level is ${level.number}: ` +
+    'first upgrade all nodes to an intermediate version that supports both levels'
   );
 }

@@ -1,14 +1,16 @@
-// Options that nobody reads are mistakes that nobody notices: they are refused, with the name that was probably meant.
+// Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
 import { EraftError } from './errors.js';
 import { nearest } from './nearest.js';
 
-/** Names of options by where they belong; '': directly among the options. */
+/** The valid option names of each section (a nested options object). The section '' is the top level. */
 export type OptionNames = Readonly<Record<string, readonly string[]>>;
 
 /**
- * @param who - who takes the options: `Store.open`
- * @param place - where `given` stands, one of the keys of `names`
- * @throws EraftError ERAFT_CONFIG
+ * Asserts that `options` has only the names that are valid in `section`.
+ *
+ * @param apiName - The function that takes the options, such as `Store.open`. Used in the error message.
+ * @param section - A key of `names`.
+ * @throws {@link EraftError} `ERAFT_CONFIG` for an unknown option.
  */
 export function demandKnownOptions(who: string, given: object | undefined, place: string, names: OptionNames): void {
   const known = names[place] ?? [];
@@ -35,7 +37,7 @@ function written(name: string, place: string): string {
   return place === '' ? `{ ${name}: … }` : `{ ${place}: { ${name}: … } }`;
 }
 
-/** @throws EraftError ERAFT_CONFIG with `message` unless `condition` holds */
+/** @throws {@link EraftError} `ERAFT_CONFIG` with `message` if `condition` is false. */
 export function demandSetting(condition: boolean, message: string): asserts condition {
   if (!condition) throw new EraftError('ERAFT_CONFIG', message);
 }

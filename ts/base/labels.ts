@@ -1,4 +1,5 @@
-// Where a node is, as its operator says: replicas of one shard go to different machines, then to different zones.
+// Operator-assigned labels that describe a node's location. Placement spreads a shard's replicas over machines first,
+// and then over zones.
 import { EraftError } from './errors.js';
 
 export type Labels = Readonly<Record<string, string>>;
@@ -6,18 +7,21 @@ export type Labels = Readonly<Record<string, string>>;
 const NAMES = ['machine', 'zone'];
 const VALUE = /^[\w.:/-]{1,64}$/;
 
-/** What is wrong with them, or undefined. */
+/**
+ * Returns a description of the first invalid label, to follow the option's name in a message. Undefined if all are
+ * valid.
+ */
 export function objectionToLabels(labels: Labels): string | undefined {
   for (const [name, value] of Object.entries(labels)) {
-    if (!NAMES.includes(name)) return `has the label ${JSON.stringify(name)}; there are ${NAMES.join(' and ')}`;
+    if (!NAMES.includes(name)) return `has the unknown label ${JSON.stringify(name)}; the valid labels are ${NAMES.join(' and ')}`;
     if (typeof value !== 'string' || !VALUE.test(value))
-      return `gives ${name} the value ${JSON.stringify(value)}; it must be 1 to 64 letters, digits and . _ - : /`;
+      return `sets ${name} to ${JSON.stringify(value)}; a value must be 1 to 64 letters, digits or . _ - : /`;
   }
   return undefined;
 }
 
-/** @throws EraftError ERAFT_CONFIG */
+/** @throws {@link EraftError} `ERAFT_CONFIG` if a label is invalid. */
 export function checkLabels(labels: Labels): void {
   const why = objectionToLabels(labels);
-  if (why !== undefined) throw new EraftError('ERAFT_CONFIG', `the option labels ${why}`);
+  if (why !== undefined) throw new EraftError('ERAFT_CONFIG', `the labels option ${why}`);
 }

@@ -1,28 +1,53 @@
-// The limits that a cluster shares: what one replica accepts, every other must be able to hold.
+// Limits that are the same on every node, because each replica must be able to store anything that another accepts.
 
 export const KiB = 1024;
 export const MiB = 1024 * KiB;
 
-/** Of what travels in 32 bits: ids of replicas, feature levels. */
+/** The largest value of a 32-bit field, such as a replica id or a feature level. */
 export const UINT32_MAX = 0xffff_ffff;
 
-/** Constants of the format: equal on every replica, since apply depends on them. Rust has the same, checked by a test. */
+/**
+ * The fixed size limits of eraft. They are not configurable, because all replicas must apply commands identically.
+ * Sizes are in bytes. A batch is the set of commands that one client sends to one shard in one event-loop turn.
+ *
+ * @example
+ * if (value.length > LIMITS.valueBytesMax) throw new RangeError('the value is too large to store');
+ */
 export const LIMITS = {
+  /** The maximum size of a key. A larger key fails with `ERAFT_KEY_TOO_LARGE`. */
   keyBytesMax: 4 * KiB,
+  /** The maximum size of a value. A larger value fails with `ERAFT_VALUE_TOO_LARGE`. */
   valueBytesMax: 1 * MiB,
-  batchCommandsMax: 16_384, // of one CommandBatch, parts of transactions included
-  batchRangesMax: 16, // deleteRange commands of one CommandBatch: each may walk deleteRangeKeysMax keys while the others wait
-  batchBytesMax: 2 * MiB, // of one CommandBatch, encoded
-  entryBytesMax: 4 * MiB, // of one log record: the batches of one turn
-  sessionsMax: 16_384, // of one group; the least recently used one gives way
-  sessionWindow: 256, // unacknowledged batches of one session
-  sessionResultBytesMax: 64 * KiB, // stored for one batch; a larger result is not repeated to a duplicate
-  deleteRangeKeysMax: 100_000, // one command deletes no more; a larger range needs a limit
-  readKeysMax: 16_384, // of one ReadBatch
+  /** The maximum number of commands in a batch, including those inside transactions. */
+  batchCommandsMax: 16_384,
+  /**
+   * The maximum number of range deletions in a batch. Each may scan `deleteRangeKeysMax` keys and delay other writes.
+   */
+  batchRangesMax: 16,
+  /** The maximum encoded size of a batch. */
+  batchBytesMax: 2 * MiB,
+  /** The maximum size of a log entry, which holds the batches that a leader collected in one turn. */
+  entryBytesMax: 4 * MiB,
+  /** The maximum number of client sessions per shard. Beyond it, the least recently used session is evicted. */
+  sessionsMax: 16_384,
+  /** The maximum number of unacknowledged batches per session. */
+  sessionWindow: 256,
+  /** The maximum size of the result that is stored for a batch. A retry of the batch cannot return a larger result. */
+  sessionResultBytesMax: 64 * KiB,
+  /** The maximum number of keys that one range deletion removes. Deleting from a larger range requires a limit. */
+  deleteRangeKeysMax: 100_000,
+  /** The maximum number of keys in one read request. */
+  readKeysMax: 16_384,
+  /** The maximum number of entries in one page of a scan. */
   scanPageEntriesMax: 16_384,
+  /** The maximum size of one page of a scan. */
   scanPageBytesMax: 4 * MiB,
-  historyBytesMax: 128 * MiB, // of the changes that a group keeps for watchers
-  historyMs: 600_000, // for so long, and so long after the last watcher has gone
-  clientFrameBytesMax: 4 * MiB, // header and body
-  peerFrameBytesMax: 16 * MiB, // head and tail
+  /** The maximum size of a shard's change log, from which watches are served. */
+  historyBytesMax: 128 * MiB,
+  /** How long the change log retains a change, and how long it stays active after the last watch has ended. */
+  historyMs: 600_000,
+  /** The maximum size of a frame between a client and a node, including its header. */
+  clientFrameBytesMax: 4 * MiB,
+  /** The maximum size of a frame between two nodes, including its header. */
+  peerFrameBytesMax: 16 * MiB,
 } as const;

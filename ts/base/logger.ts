@@ -1,16 +1,31 @@
-/** Where eraft tells what happens inside it. Each method gets one sentence and the facts as fields. */
+/**
+ * The destination of eraft's log output. Each method receives a short message and optional structured fields. `console`
+ * satisfies this interface.
+ *
+ * @example
+ * const logger: Logger = {
+ *   debug: () => {},
+ *   info: (message, fields) => log.info(fields, message),
+ *   warn: (message, fields) => log.warn(fields, message),
+ *   error: (message, fields) => log.error(fields, message),
+ * };
+ */
 export interface Logger {
+  /** Logs a detail that is useful for troubleshooting. */
   debug(message: string, fields?: Readonly<Record<string, unknown>>): void;
+  /** Logs a normal event, such as a change of leader. */
   info(message: string, fields?: Readonly<Record<string, unknown>>): void;
+  /** Logs a problem that may need an operator's attention. */
   warn(message: string, fields?: Readonly<Record<string, unknown>>): void;
+  /** Logs a failure. */
   error(message: string, fields?: Readonly<Record<string, unknown>>): void;
-  /** Lines that were dropped because nobody took them; shown as a metric. */
+  /** The number of lines that the logger dropped because its output could not keep up. Exported as a metric. */
   readonly dropped?: number;
-  /** Lines that were left out because they repeat; shown as a metric. */
+  /** The number of repeated lines that the logger suppressed. Exported as a metric. */
   readonly suppressed?: number;
 }
 
-/** The message of the lines that say who has done what. No limit of a log applies to them. */
+/** The message of audit log lines, which record a user's action. They are exempt from log limits. */
 export const AUDIT = 'audit';
 
 const ignore = (): void => undefined;

@@ -1,19 +1,22 @@
-/** Errors of the operating system that people meet when they connect or listen, in words. */
+/** Descriptions of the system errors that are common when connecting or listening. */
 const REASONS: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'nothing listens there',
+  ECONNREFUSED: 'the connection was refused',
   ECONNRESET: 'the connection was reset',
   EPIPE: 'the connection was closed',
-  ETIMEDOUT: 'no answer',
-  EHOSTUNREACH: 'there is no route to it',
-  ENETUNREACH: 'there is no route to its network',
-  ENOTFOUND: 'the host name is not known',
-  EAI_AGAIN: 'the host name cannot be looked up now',
+  ETIMEDOUT: 'the connection timed out',
+  EHOSTUNREACH: 'no route to the host',
+  ENETUNREACH: 'the network is unreachable',
+  ENOTFOUND: 'the host name was not found',
+  EAI_AGAIN: 'the host name lookup failed temporarily',
   EADDRNOTAVAIL: 'the address does not belong to this machine',
   EACCES: 'permission was denied',
-  EMFILE: 'this process has too many files and connections open',
+  EMFILE: 'this process has too many open files and connections',
 };
 
-/** Why a connection failed. Several addresses of one name fail together, with the reasons in the parts. */
+/**
+ * Describes why a connection failed. If a host name has several addresses, Node.js reports an `AggregateError`, and its
+ * distinct causes are listed.
+ */
 export function networkReason(error: Error): string {
   if (error instanceof AggregateError && error.errors.length > 0) {
     return [...new Set(error.errors.map((part) => networkReason(part as Error)))].join(', ');

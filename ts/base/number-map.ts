@@ -1,19 +1,22 @@
-// A map for what comes and goes with each request.
+// A hash map for short-lived, per-request entries that avoids the garbage-collection cost of `Map`.
 //
-// V8's Map makes a new table every few deletions, and the discarded one keeps its values. Once a Map has lived for a while, its
-// tables are made among the old objects, where only a full collection finds out that they are garbage. Until then each request
-// that stood in one survives, with its promises and buffers: a fourth of all that a busy client allocated, and pauses of 10 ms.
+// V8's Map reallocates its table every few deletions, and the discarded table still references its values. A long-lived
+// Map allocates these tables in the old generation, so every request that was in one survives, with its promises and
+// buffers, until the next full collection. In a busy client, that affected a quarter of all allocations and caused
+// pauses of 10 ms.
 import { randomInt } from 'node:crypto';
 
 const SLOTS_MIN = 8;
-/** A table up to this size never shrinks: a load comes in waves. */
+/** A table of up to this size never shrinks, because load comes in bursts. */
 const SLOTS_KEPT = 1024;
-/** Clients choose their request numbers, and must not know which ones want the same slot. Nothing but speed depends on it. */
+/** Clients choose their request ids, so the hash is salted to prevent deliberate collisions. It affects only speed. */
 const SALT = randomInt(2 ** 32) | 0;
 
-/** By whole numbers, in the order of their coming. Open addressing with linear probing; only a change of size allocates. */
+/**
+ * A map with integer keys that remembers insertion order. It uses linear probing, and allocates only when it resizes.
+ */
 export class NumberMap<V extends NonNullable<unknown>> {
-  /** For each slot: its key, and when it came. */
+  /** Two numbers per slot: the key, and its insertion order. */
   #numbers: number[] = [];
   #values: (V | undefined)[] = [];
   #size = 0;
@@ -35,7 +38,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return this.get(key) !== undefined;
   }
 
-  /** Replaces the value if the key is there already. */
+  /** Sets the value of `key`, replacing any existing value. */
   add(key: number, value: V): void {
     if (2 * this.#size >= this.#values.length) this.#resize(2 * this.#values.length);
     const slot = this.#slotOf(key);
@@ -43,7 +46,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     this.#fill(slot, key, this.#arrivals++, value);
   }
 
-  /** @returns its value, if it was here */
+  /** Removes `key`, and returns its value or undefined if it was absent. */
   remove(key: number): V | undefined {
     const slot = this.#slotOf(key);
     const value = this.#values[slot];
@@ -54,7 +57,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return value;
   }
 
-  /** In no order. */
+  /** Returns the keys whose values satisfy `predicate`, in no particular order. */
   keysWhere(test: (value: V) => boolean): number[] {
     const keys: number[] = [];
     this.#values.forEach((value, slot) => {
@@ -63,7 +66,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return keys;
   }
 
-  /** A copy, the oldest first. Sorts: not for each turn. */
+  /** Returns a copy of the entries in insertion order. This sorts, so avoid it on hot paths. */
   entries(): [key: number, value: V][] {
     const slots = [...this.#values.keys()].filter((slot) => this.#values[slot] !== undefined);
     slots.sort((a, b) => this.#arrivalAt(a) - this.#arrivalAt(b));
@@ -76,7 +79,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     this.#resize(SLOTS_MIN);
   }
 
-  /** Where the key is, or the free slot that it would get. Half of the slots are always free. */
+  /** Returns the slot that holds `key`, or the free slot in which it belongs. The table is at most half full. */
   #slotOf(key: number): number {
     const mask = this.#values.length - 1;
     let slot = homeOf(key, mask);
@@ -84,7 +87,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     return slot;
   }
 
-  /** Frees a slot. Those behind it move up, if a search would have to cross the gap to find them. */
+  /** Frees a slot with backward-shift deletion: later entries move into the gap if their probe sequence crosses it. */
   #close(slot: number): void {
     const mask = this.#values.length - 1;
     let gap = slot;
@@ -123,7 +126,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
   }
 }
 
-/** The constants are those of MurmurHash3's last step. */
+/** Returns the first slot to probe for `key`. The constants are from MurmurHash3's finalizer. */
 function homeOf(key: number, mask: number): number {
   const salted = key ^ SALT;
   const mixed = Math.imul(salted ^ (salted >>> 16), 0x85eb_ca6b);

@@ -1,4 +1,4 @@
-/** mulberry32: 32 bits of state, the same numbers everywhere from the same seed. @returns numbers in [0, 1) */
+/** Returns a deterministic generator of numbers in [0, 1). The algorithm is mulberry32, with 32 bits of state. */
 export function seededRandom(seed: number): () => number {
   let state = seed >>> 0;
   return () => {

@@ -1,6 +1,6 @@
 /**
- * How large an answer may be that is read from the store for somebody, who may not have read earlier ones yet: any, up to
- * `SMALL_ANSWER_BYTES`, or none at all.
+ * The size of response that a connection can accept now: any size, up to `SMALL_RESPONSE_BYTES`, or none. It applies
+ * backpressure to store reads for a client that has not yet consumed its earlier responses.
  */
 export type Room = 'any' | 'small' | 'none';
 

@@ -1,5 +1,5 @@
-// The timers of this process as they are when eraft is loaded. Tests that replace the global ones later (node:test, sinon,
-// jest) stop their own time, not the disk and the network that eraft waits for. Use these instead of the globals.
+// The timer functions as they were when eraft was loaded. Use these instead of the globals, so that fake timers in an
+// application's tests (node:test, sinon, jest) do not stall eraft's disk and network I/O.
 import { nextTick as nextTickNow } from 'node:process';
 
 const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = globalThis;
@@ -7,7 +7,7 @@ const { performance } = globalThis;
 const readClock = performance.now;
 const nextTick = nextTickNow;
 
-/** Milliseconds, monotonic, with fractions. */
+/** Returns monotonic time in fractional milliseconds. */
 const now = (): number => readClock.call(performance);
 
 export { clearInterval, clearTimeout, nextTick, now, setImmediate, setInterval, setTimeout };

@@ -1,18 +1,22 @@
 import { EraftError } from './errors.js';
 
-/** A token, or who tells the present one: that is asked for each connection. */
+/** An access token, or a function that returns the current token and is called for each connection. */
 export type TokenSource = string | (() => string);
 
-/** Tokens are not stretched, and guessing is not slowed down: it has to be hopeless. */
+/** Tokens get no key stretching and failed attempts are not throttled, so the length alone must prevent guessing. */
 export const ROOT_TOKEN_LENGTH_MIN = 32;
 
-/** It has to fit into a header. The message never shows it. @throws EraftError ERAFT_CONFIG */
+/**
+ * Returns `token` if it is a string that is valid in an HTTP header. Error messages never include the token.
+ *
+ * @throws {@link EraftError} `ERAFT_CONFIG` otherwise.
+ */
 export function checkedToken(token: unknown, name: string, lengthMin = 1): string {
   if (typeof token === 'string' && token.length >= lengthMin && /^[!-~]{1,512}$/.test(token)) return token;
   if (token instanceof Promise)
-    throw new EraftError('ERAFT_CONFIG', `${name} is a promise: fetch it ahead, and give the string`);
+    throw new EraftError('ERAFT_CONFIG', `${name} must be a string, not a promise: await it first`);
   throw new EraftError(
     'ERAFT_CONFIG',
-    `${name} must be ${lengthMin} to 512 characters of ASCII, without spaces or line ends`,
+    `${name} must be ${lengthMin} to 512 printable ASCII characters, without spaces or line breaks`,
   );
 }

@@ -1,37 +1,64 @@
-// What eraft tells tracers, through node:diagnostics_channel. docs/monitoring.md is the contract; ts/adapters/opentelemetry.ts listens.
+// Publishes trace events through node:diagnostics_channel. docs/monitoring.md specifies them, and
+// ts/adapters/opentelemetry.ts subscribes to them.
 //
-// A call is traced where it is made, before it joins a batch: only there is the asynchronous context that of its caller.
+// A call is traced before it joins a batch, because only then is the caller's async context still active.
 import { tracingChannel } from 'node:diagnostics_channel';
 import type { Bytes } from './bytes.js';
 
-/** What the subscribers of `eraft:call` get: the same object for all events of a call. */
+/**
+ * The context object of the `eraft:call` tracing channel, which reports calls to eraft's API. All events of one call
+ * receive the same object.
+ *
+ * @example
+ * import { tracingChannel } from 'node:diagnostics_channel';
+ *
+ * tracingChannel('eraft:call').error.subscribe((context) => {
+ *   const { operation, error } = context as TracedCall;
+ *   console.warn(`${operation} failed`, error);
+ * });
+ */
 export interface TracedCall {
-  /** The class whose method was called. */
+  /** The kind of object whose method was called. */
   readonly source: 'Client' | 'Store' | 'Replica';
-  /** The name of the method. A scan is one call for each page. */
+  /** The name of the method. A scan reports one call per page. */
   readonly operation: string;
-  /** Of a call for one key: as it was given, not yet checked and not copied. */
+  /** The key of a single-key call, exactly as it was passed: neither validated nor copied. Otherwise undefined. */
   readonly key: Bytes | undefined;
-  /** From the event `error` on. */
+  /** The reason why the call failed. Set from the `error` event onward. */
   readonly error?: unknown;
 }
 
-/** What the subscribers of `eraft:http` get: the same object for all events of a request. */
+/**
+ * The context object of the `eraft:http` tracing channel, which reports the HTTP requests that a node serves. All
+ * events of one request receive the same object.
+ *
+ * @example
+ * import { tracingChannel } from 'node:diagnostics_channel';
+ *
+ * tracingChannel('eraft:http').asyncStart.subscribe((context) => {
+ *   const { method, route, result } = context as TracedRequest;
+ *   console.log(method, route, result);
+ * });
+ */
 export interface TracedRequest {
+  /** The HTTP method. */
   readonly method: string;
-  /** The path, with `{key}` in the place of a key; undefined for a path that is no part of the API. */
+  /** The request path, with any key replaced by `{key}`. Undefined if the path is not part of the API. */
   readonly route: string | undefined;
-  /** The headers of W3C Trace Context; '' where there is none. */
+  /** The W3C Trace Context `traceparent` header, or '' if it is absent. */
   readonly traceparent: string;
+  /** The W3C Trace Context `tracestate` header, or '' if it is absent. */
   readonly tracestate: string;
-  /** The status of the answer, from the event `asyncStart` on. */
+  /** The HTTP status code of the response. Set from the `asyncStart` event onward. */
   readonly result?: number;
 }
 
-/** undefined: a store that eraft uses for itself. It works for many callers at once, so its calls belong to no trace. */
+/**
+ * Undefined disables tracing, for an internal store that serves many callers at once and so belongs to no single trace.
+ */
 export type TraceSource = TracedCall['source'] | undefined;
 
-/** Node's TracingChannel, as far as it is used here. */
+/** The subset of Node's `TracingChannel` that eraft uses. */
 export interface Tracing<Message> {
   readonly hasSubscribers: boolean;
   tracePromise<T>(work: () => Promise<T>, message: Message): Promise<T>;
@@ -44,7 +71,10 @@ type Handlers<Message> = Record<'start' | 'asyncStart', (message: Message) => vo
 export const CALLS = tracingChannel('eraft:call') as unknown as Tracing<TracedCall>;
 export const REQUESTS = tracingChannel('eraft:http') as unknown as Tracing<TracedRequest>;
 
-/** `work(argument)`, told to whoever listens. While nobody does, it makes no object and no promise. `work` rejects, it never throws. */
+/**
+ * Calls `fn(argument)` and publishes it on `eraft:call`. Allocates nothing if the channel has no subscribers. `fn` must
+ * report failure by rejecting, not by throwing.
+ */
 export function traced<A, T>(
   source: TraceSource,
   operation: string,
@@ -53,6 +83,6 @@ export function traced<A, T>(
   argument?: A,
 ): Promise<T> {
   if (source === undefined || !CALLS.hasSubscribers) return work(argument as A);
-  // A closure in the place of `bind` would have V8 allocate its variables for every call.
+  // With a closure instead of `bind`, V8 would allocate the captured variables on every call, even an untraced one.
   return CALLS.tracePromise(work.bind(undefined, argument as A), { source, operation, key });
 }

@@ -1,6 +1,6 @@
 import { NumberMap } from './number-map.js';
 
-/** Calls that have not settled, for a `close` that waits for them. */
+/** Tracks calls whose promises have not settled, so that `close` can wait for them. */
 export class UnderWay {
   readonly #calls = new NumberMap<Promise<unknown>>();
   #made = 0;

@@ -1,7 +1,7 @@
 import type { Build } from './feature-level.js';
 
-/** Of this package. Written here, and compared with package.json by a test, so that it is there in a bundle, too. */
+/** The package version. It is hard-coded so that it survives bundling, and a test compares it with package.json. */
 export const VERSION = '0.1.0';
 
-/** docs/upgrades.md says when one is added, and how. */
+/** The feature levels that this version supports. docs/upgrades.md describes when and how to add one. */
 export const BUILD: Build = { version: VERSION, levels: [{ number: 1, since: '0.1.0' }] };

@@ -1,4 +1,4 @@
-// Numbers as people read them. The page uses this too, so it needs nothing of Node.
+// Human-readable formatting of numbers. The web console uses this file too, so it must not depend on Node.js.
 
 export function amount(bytes: number | undefined): string {
   if (bytes === undefined) return '-';
@@ -16,14 +16,14 @@ export function duration(ms: number): string {
   return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} hours` : `${Math.round(ms / 86_400_000)} days`;
 }
 
-/** "1 shard", "1,200 shards". */
+/** Formats a count with its noun: "1 shard", "1,200 shards". */
 export function counted(count: number, one: string, many = `${one}s`): string {
   return `${count.toLocaleString('en-US')} ${count === 1 ? one : many}`;
 }
 
 const NAMED_MAX = 8;
 
-/** "node 1", "nodes 1, 2 and 3". Of many, the first ones. */
+/** Formats ids with their noun: "node 1", "nodes 1, 2 and 3". A long list ends with "and N more". */
 export function named(noun: string, ids: readonly number[]): string {
   if (ids.length === 1) return `${noun} ${ids[0]}`;
   const first = ids.slice(0, Math.min(NAMED_MAX, ids.length - 1));
