@@ -1,5 +1,6 @@
-// Between a port and its protocol: tells TLS from plain bytes, shakes hands, and judges the caller's certificate.
-// Whoever is refused is told why in the protocol of that port, since an alert of TLS reaches people as "connection reset".
+// Accepts connections for a listener: detects TLS or plaintext, performs the handshake and checks the client
+// certificate. A rejection is explained in the listener's own protocol, because users see a TLS alert only as
+// "connection reset".
 import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
@@ -10,38 +11,46 @@ import type { Tls } from './tls.js';
 
 export interface GateOptions {
   readonly callers: 'nodes' | 'clients';
-  /** Of those that have not come in: beyond it the oldest gives way. Default: the port sees to that. */
+  /**
+   * The maximum number of connections that are not yet admitted. Beyond it, the oldest is closed. Default: unlimited,
+   * for listeners that enforce their own limit.
+   */
   readonly waitingMax?: number;
-  /** Gets those who may come in. */
+  /** Receives each admitted connection. */
   readonly pass: (socket: Socket) => void;
-  /** The last bytes for those who may not. */
+  /** Encodes the message that is sent to a rejected connection before it is closed. */
   readonly refusal: (why: string) => string | Uint8Array;
 }
 
 interface Waiting {
   readonly socket: Socket;
   readonly timer: Timer;
-  /** As its port wants it, once it has come in. Who hangs up before that frees its place at once. */
+  /**
+   * The listener's setting, restored on admission. Until then it is off, so that a disconnect frees the slot
+   * immediately.
+   */
   readonly allowHalfOpen: boolean;
 }
 
-/** The first byte of TLS, and of none of our protocols. */
+/** The first byte of a TLS handshake. None of eraft's plaintext protocols starts with it. */
 const HANDSHAKE = 0x16;
-/** Until a caller has come in, or has read why not. */
+/** The time limit for a connection to be admitted, or to read its rejection. */
 const WAIT_MS_MAX = 10_000;
 const LOG_MS = 10_000;
 
 const ONLY_TLS = {
-  nodes: 'this port takes only TLS. Give the node --tls-ca, --tls-cert and --tls-key (tls)',
-  clients: 'this port takes only TLS. Connect with --tls-ca (tls), https:// or rediss://',
+  nodes: 'this port accepts only TLS. Start the node with --tls-ca, --tls-cert and --tls-key (the tls option)',
+  clients: 'this port accepts only TLS. Connect with --tls-ca (the tls option), https:// or rediss://',
 } as const;
 
-/** The port bounds how many connections there are. */
+/**
+ * The TLS termination of one listener. The listener remains responsible for limiting the total number of connections.
+ */
 export class Gate {
   readonly #tls: Tls;
   readonly #o: GateOptions;
   readonly #server: Server;
-  /** By `endsOf`, the oldest first. */
+  /** Keyed by `connectionKey`, oldest first. */
   readonly #waiting = new Map<string, Waiting>();
   readonly #certified = new Set<Socket>();
   readonly #stopWatching: () => void;
@@ -50,7 +59,8 @@ export class Gate {
   constructor(tls: Tls, options: GateOptions) {
     this.#tls = tls;
     this.#o = options;
-    const requestCert = tls.options.ca !== undefined; // else any public authority could name a user
+    // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
+    const requestCert = tls.options.ca !== undefined;
     this.#server = createServer({ ...this.#context, requestCert, rejectUnauthorized: false });
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
     this.#server.on('tlsClientError', (_, socket) => socket.destroy());
@@ -60,7 +70,7 @@ export class Gate {
     });
   }
 
-  /** Those that have not come in, the oldest first. */
+  /** The connections that are not yet admitted, oldest first. */
   get waiting(): Socket[] {
     return [...this.#waiting.values()].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
   }
@@ -69,7 +79,8 @@ export class Gate {
     const ends = endsOf(socket);
     const drop = (): void => void socket.destroy();
     const timer = this.#tls.clock.after(WAIT_MS_MAX, drop);
-    this.#waiting.get(ends)?.socket.destroy(); // it was reset, and does not know yet
+    // An earlier connection from the same address was reset, but is still open here.
+    this.#waiting.get(ends)?.socket.destroy();
     this.#waiting.set(ends, { socket, timer, allowHalfOpen: socket.allowHalfOpen });
     this.#makeRoom();
     socket.allowHalfOpen = false;
@@ -86,7 +97,7 @@ export class Gate {
     });
   }
 
-  /** Those that have come in stay. */
+  /** Closes the pending connections. Admitted connections stay open. */
   close(): void {
     this.#stopWatching();
     for (const socket of this.waiting) socket.destroy();
@@ -101,7 +112,7 @@ export class Gate {
     }
   }
 
-  /** A session that is resumed or negotiated again would escape the check of its certificate. */
+  /** Disables session resumption and renegotiation, which would bypass the certificate check. */
   get #context(): SecureContextOptions {
     const secureOptions = constants.SSL_OP_NO_TICKET | constants.SSL_OP_NO_RENEGOTIATION;
     return { ...this.#tls.material.texts, minVersion: 'TLSv1.2', secureOptions };
@@ -120,14 +131,14 @@ export class Gate {
 
   #objectionTo(socket: TLSSocket): string {
     const isShown = socket.getPeerCertificate()?.raw !== undefined;
-    if (isShown && !socket.authorized) return `the caller's certificate ${faultOf(String(socket.authorizationError))}`;
+    if (isShown && !socket.authorized) return `the client certificate ${faultOf(String(socket.authorizationError))}`;
     if (this.#o.callers === 'nodes') {
-      if (!isShown) return 'this port is for nodes, and the caller has shown no certificate';
-      return nodeAt(socket) === 0 ? `the caller's certificate ${whyNotNode(0, 0)}` : '';
+      if (!isShown) return 'this port is for nodes and requires a node certificate, but none was presented';
+      return nodeAt(socket) === 0 ? `the client certificate ${whyNotNode(0, 0)}` : '';
     }
     const isMissing = this.#tls.options.requireClientCert === true && clientAt(socket) === undefined;
     return isMissing
-      ? 'this port needs the certificate of a client. Give --tls-cert and --tls-key (tls.cert, tls.key)'
+      ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)'
       : '';
   }
 
@@ -151,17 +162,22 @@ export class Gate {
     this.#o.pass(socket);
   }
 
-  /** What it still sends is read: closing at once could take the answer away from it. */
+  /**
+   * Sends the rejection, and keeps draining input: closing with unread data could reset the connection and discard the
+   * message.
+   */
   #refuse(socket: Socket, why: string): void {
     socket.resume().end(this.#o.refusal(why));
     const { clock, logger } = this.#tls;
     if (clock.now() - this.#loggedAt < LOG_MS) return;
     this.#loggedAt = clock.now();
-    logger.warn('a caller was refused', { code: 'ERAFT_TLS', from: socket.remoteAddress, port: socket.localPort, why });
+    logger.warn('rejected a connection', { code: 'ERAFT_TLS', from: socket.remoteAddress, port: socket.localPort, why });
   }
 }
 
-/** The same for a socket and the TLS upon it, between which Node shows no link. */
+/**
+ * Returns a key that is equal for a TCP socket and the TLS socket that wraps it, because Node.js does not link the two.
+ */
 function endsOf({ remoteAddress, remotePort, localAddress }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress}`;
 }

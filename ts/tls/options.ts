@@ -1,27 +1,53 @@
-// What users say about TLS.
+// The public TLS options and their validation.
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
 
-/** The path of a PEM file, which is read again when it changes; or PEM itself. */
+/**
+ * PEM data, or the path of a PEM file. A string is treated as a path unless it contains `-----`. Files are reloaded
+ * when they change, so certificates can be renewed without a restart.
+ */
 export type Pem = string | Uint8Array;
 
+/**
+ * The TLS settings of a client. Set `cert` and `key` together to authenticate with a client certificate.
+ *
+ * @example
+ * const tls: ClientTlsOptions = { ca: 'certs/ca.crt', cert: 'certs/app.crt', key: 'certs/app.key' };
+ */
 export interface ClientTlsOptions {
-  /** The authorities to trust. Default: those that Node trusts. */
+  /** The CA certificates with which to verify the server. Default: the CAs that Node.js trusts. */
   readonly ca?: Pem | undefined;
-  /** The certificate of this client, with `key`. */
+  /** The client certificate. Requires `key`. */
   readonly cert?: Pem | undefined;
+  /** The private key of `cert`, without a passphrase. */
   readonly key?: Pem | undefined;
 }
 
+/**
+ * The TLS settings of a node. If the node has peers, its certificate must have the common name `eraft-node-ID` and
+ * allow both server and client authentication. `eraft cert node` creates such a certificate.
+ *
+ * Inconsistent options fail with `ERAFT_CONFIG`, and unusable certificates or keys with `ERAFT_TLS`.
+ *
+ * @example
+ * const tls: TlsOptions = { ca: 'certs/ca.crt', cert: 'certs/node-1.crt', key: 'certs/node-1.key' };
+ */
 export interface TlsOptions {
-  /** The authorities whose nodes and clients are believed. Needed when there are other nodes. */
+  /**
+   * The CA certificates with which to verify peers and clients. Required if the node has peers or sets
+   * `requireClientCert`.
+   */
   readonly ca?: Pem | undefined;
-  /** The certificate of this node, followed by any intermediates. */
+  /** The node's certificate, followed by any intermediate certificates. */
   readonly cert: Pem;
+  /** The private key of `cert`, without a passphrase. */
   readonly key: Pem;
-  /** Take connections without TLS too, while a running cluster turns it on. Default false. */
+  /**
+   * Whether to also accept plaintext connections, which allows enabling TLS on a running cluster. Cannot be combined
+   * with `requireClientCert`. Default: false.
+   */
   readonly optional?: boolean | undefined;
-  /** Refuse clients without a certificate of `ca`. Default false. */
+  /** Whether to reject clients that lack a certificate issued by `ca`. Default: false. */
   readonly requireClientCert?: boolean | undefined;
 }
 
@@ -32,30 +58,30 @@ export function isPath(pem: Pem | undefined): pem is string {
   return typeof pem === 'string' && !pem.includes('-----');
 }
 
-/** @throws TypeError, EraftError ERAFT_CONFIG */
+/** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
 export function checkClientTls(who: string, tls: ClientTlsOptions, more: readonly string[] = []): void {
   if (typeof tls !== 'object' || tls === null) throw new TypeError('tls must be an object: { ca, cert, key }');
   demandKnownOptions(who, tls, 'tls', { tls: [...PARTS, ...more] });
   for (const part of PARTS) {
     const pem = tls[part];
     if (pem !== undefined && typeof pem !== 'string' && !(pem instanceof Uint8Array))
-      throw new TypeError(`tls.${part} must be the path of a PEM file, or PEM`);
+      throw new TypeError(`tls.${part} must be PEM data or the path of a PEM file`);
   }
   if ((tls.cert === undefined) !== (tls.key === undefined))
-    refuse('a certificate needs its key: give both --tls-cert and --tls-key (tls.cert, tls.key)');
+    refuse('a certificate and its key must be set together: set both --tls-cert and --tls-key (tls.cert, tls.key)');
 }
 
-/** @throws TypeError, EraftError ERAFT_CONFIG */
+/** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
 export function checkTls(who: string, tls: TlsOptions, hasPeers: boolean): void {
   checkClientTls(who, tls, FLAGS);
   for (const flag of FLAGS) {
     if (typeof (tls[flag] ?? false) !== 'boolean') throw new TypeError(`tls.${flag} must be true or false`);
   }
-  if (tls.cert === undefined) refuse('to serve with TLS, give --tls-cert and --tls-key (tls.cert, tls.key)');
+  if (tls.cert === undefined) refuse('serving TLS requires --tls-cert and --tls-key (tls.cert, tls.key)');
   if (tls.ca === undefined && (hasPeers || tls.requireClientCert))
-    refuse(`to check the certificates of ${hasPeers ? 'other nodes' : 'clients'}, give --tls-ca (tls.ca)`);
+    refuse(`verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`);
   if (tls.optional && tls.requireClientCert)
-    refuse('TLS cannot be optional while clients need certificates: leave out one of the two options');
+    refuse('TLS cannot be optional while client certificates are required: remove one of the two options');
 }
 
 function refuse(why: string): never {

@@ -1,17 +1,20 @@
-/** What a node says of its certificate. */
+/** The TLS state that a node reports in its status. */
 export interface TlsStatus {
-  /** Its common name. */
+  /** The common name of the node's certificate. */
   readonly name: string;
-  /** When it expires, or an authority above it if that is earlier. ISO 8601. */
+  /** The earliest expiry in the certificate chain, in ISO 8601 format. */
   readonly expiresAt: string;
-  /** Connections without TLS are taken too, and so many of them are open. */
+  /** Whether plaintext connections are also accepted. `plainConnections` is the number that are open. */
   readonly optional: boolean;
   readonly plainConnections: number;
-  /** Why the files on disk are not in use. */
+  /** The reason why the files on disk could not be loaded, while the previous certificates remain in use. */
   readonly problem?: string;
 }
 
-/** A store may serve clients with another certificate than nodes. Its operator has to know the worst of both. */
+/**
+ * Merges the statuses of up to two TLS setups, because a store may use different certificates for clients and for
+ * peers. Reports the certificate that expires first.
+ */
 export function worstOf(all: Iterable<{ readonly status: TlsStatus }>): { tls?: TlsStatus } {
   const [first, second] = [...all].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
   if (first === undefined) return {};

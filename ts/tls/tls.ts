@@ -1,9 +1,10 @@
-// ts/tls: certificates, and connections that are made with them.
+// Loads certificates, and makes and accepts TLS connections with a verified remote identity.
 //
-// In:   PEM or its files; accepted sockets; places to dial. Out: sockets whose other end is checked, and who that is.
-// Not:  who is a member (ts/host), what a client may do (ts/kv/access/access.ts), making certificates (ts/cli/authority.ts).
-// May import: ts/base. Others get a `Tls` from load.ts, so that node:tls is loaded only by who uses it.
-// Start here, then gate.ts (accepting) and identity.ts (who speaks).
+// This directory does not decide cluster membership (ts/host) or client permissions (ts/kv/access/access.ts), and does
+// not issue certificates (ts/cli/authority.ts). It imports only from ts/base. Other modules get a `TlsContext` from
+// load.ts, so that node:tls is loaded only if TLS is in use.
+//
+// Start here, then read acceptor.ts for incoming connections and identity.ts for certificate identities.
 import { isIP, type TcpSocketConnectOpts } from 'node:net';
 import { checkServerIdentity, connect, type PeerCertificate, type TLSSocket } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
@@ -17,33 +18,35 @@ import { type ClientTlsOptions, isPath, PARTS, type TlsOptions } from './options
 import type { TlsStatus } from './status.js';
 import { tryAsPeer } from './trial.js';
 
-/** Reading is the one way that notices a change on every file system, and behind swapped links. */
+/**
+ * The files are polled, because only rereading them detects changes on every file system and through swapped symlinks.
+ */
 const LOOK_MS = 1_000;
 
 export type AnyTlsOptions = ClientTlsOptions & Pick<TlsOptions, 'optional' | 'requireClientCert'>;
 
 export interface TlsSurroundings {
-  /** Other nodes are going to check the certificate. */
+  /** Whether other nodes will verify this node's certificate. */
   readonly hasPeers: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** @param trustsLess - an authority was taken away: whom it has vouched for must show a certificate again */
+/** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
 export type OnRenewal = (trustsLess: boolean) => void;
 
-/** The certificate and the authorities of a node or a client, as they are now. */
+/** The current certificate and trusted CAs of a node or client. They are reloaded when their files change. */
 export class Tls {
   readonly options: AnyTlsOptions;
   readonly clock: Clock;
   readonly logger: Logger;
   material: Material;
-  /** At all of its gates. */
+  /** The number of open plaintext connections, over all acceptors. */
   plainConnections = 0;
   readonly #node: number | undefined;
   readonly #watchers = new Set<OnRenewal>();
   #timer: Timer | undefined;
-  /** At the last look: the files, or why they could not be read. */
+  /** The result of the last poll: the file contents, or the error message if they could not be read. */
   #seen: Texts | string = '';
   #problem = '';
 
@@ -55,7 +58,7 @@ export class Tls {
     this.#node = hasPeers ? this.material.node : undefined;
   }
 
-  /** @throws EraftError (rejects) ERAFT_TLS */
+  /** @throws {@link EraftError} `ERAFT_TLS` if the certificates are unusable. */
   static async load(options: AnyTlsOptions, surroundings: TlsSurroundings): Promise<Tls> {
     const tls = new Tls({ ...options }, await readTexts(options), surroundings);
     if (surroundings.hasPeers) await tryAsPeer(tls.material);
@@ -76,7 +79,10 @@ export class Tls {
     };
   }
 
-  /** The files are read as long as somebody watches. @returns how to stop */
+  /**
+   * Registers a reload listener, and returns a function that removes it. The files are polled only while there is a
+   * listener.
+   */
   watch(onRenewal: OnRenewal = () => undefined): () => void {
     this.#watchers.add(onRenewal);
     if (this.#timer === undefined && PARTS.some((part) => isPath(this.options[part]))) this.#lookLater();
@@ -84,9 +90,10 @@ export class Tls {
   }
 
   /**
-   * Nothing that is written leaves before the other end is checked.
+   * Opens a TLS connection. Data that is written to it is held until the server is verified.
    *
-   * @param node - who has to answer, wherever it lives. 0: any node that lives at this host. Default: any server of this host
+   * @param expectedNodeId - If nonzero, the certificate must be for this node, and the host name is not checked. If
+   *   zero, it must be for any node and match the host. If omitted, it only has to match the host.
    */
   connect(target: TcpSocketConnectOpts & { readonly host: string }, node?: number): TLSSocket {
     const check = (host: string, certificate: PeerCertificate): Error | undefined => {
@@ -98,12 +105,12 @@ export class Tls {
       ...target,
       ...(isIP(target.host) === 0 ? { servername: target.host } : {}),
       secureContext: this.material.context,
-      rejectUnauthorized: true, // whatever NODE_TLS_REJECT_UNAUTHORIZED says
+      rejectUnauthorized: true, // Overrides NODE_TLS_REJECT_UNAUTHORIZED.
       checkServerIdentity: check,
     }).setNoDelay(true);
   }
 
-  /** For the connections that a port accepts. Close it with the port. */
+  /** Creates the acceptor for one listener. Close it together with the listener. */
   gate(options: GateOptions): Gate {
     return new Gate(this, options);
   }
@@ -116,7 +123,10 @@ export class Tls {
     });
   }
 
-  /** Only what is found twice counts: a file of several authorities that is being written can look whole. */
+  /**
+   * Reloads the files once two consecutive polls read the same contents, because a partly written CA bundle can look
+   * valid.
+   */
   async #look(): Promise<void> {
     const before = this.#seen;
     const seen = await readTexts(this.options).catch((error: Error) => error.message);
@@ -124,11 +134,11 @@ export class Tls {
     if (!isDeepStrictEqual(seen, before)) return;
     const problem = typeof seen === 'string' ? seen : await this.#take(seen);
     if (problem !== '' && problem !== this.#problem)
-      this.logger.warn('the TLS files cannot be used: going on with the old ones', { why: problem });
+      this.logger.warn('cannot load the changed TLS files; continuing with the previous ones', { why: problem });
     this.#problem = problem;
   }
 
-  /** @returns why not; '': they are in use */
+  /** Validates and activates new PEM texts. Returns an error message, or '' on success. */
   async #take(texts: Texts): Promise<string> {
     const old = this.material;
     if (isDeepStrictEqual(texts, old.texts)) return '';
@@ -139,10 +149,10 @@ export class Tls {
       const trustsLess = old.authorities.some((each) => !this.material.authorities.includes(each));
       for (const watcher of this.#watchers) watcher(trustsLess);
     } catch (error) {
-      this.material = old; // so it is tried again
+      this.material = old; // The next poll then retries.
       return (error as Error).message;
     }
-    this.logger.info('new TLS files are in use', { event: 'tls-reloaded', name: this.material.name });
+    this.logger.info('reloaded the TLS files', { event: 'tls-reloaded', name: this.material.name });
     return '';
   }
 }

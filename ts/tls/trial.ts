@@ -1,12 +1,17 @@
-// A node shakes hands with itself before it takes a certificate. Only OpenSSL knows all that can be wrong with a chain, and open
-// connections stay: else a bad one would show at the next restart, on all nodes at once.
+// A node performs a TLS handshake with itself before it uses a certificate, because only OpenSSL can fully validate a
+// chain. Open connections survive a reload, so a bad certificate would otherwise go unnoticed until the next restart,
+// and then fail on all nodes at once.
 import { Duplex } from 'node:stream';
 import { connect, createServer } from 'node:tls';
 import { EraftError } from '../base/errors.js';
 import type { Material } from './material.js';
 import { faultOf } from './reasons.js';
 
-/** In memory. @throws EraftError (rejects) ERAFT_TLS */
+/**
+ * Runs a mutual TLS handshake over in-memory streams.
+ *
+ * @throws {@link EraftError} `ERAFT_TLS` if it fails.
+ */
 export async function tryAsPeer({ texts, context }: Material): Promise<void> {
   const near: Duplex = endTo(() => far);
   const far: Duplex = endTo(() => near);
@@ -29,7 +34,7 @@ export async function tryAsPeer({ texts, context }: Material): Promise<void> {
   if (fault !== '')
     throw new EraftError(
       'ERAFT_TLS',
-      `other nodes would refuse the certificate: it, or one above it, ${faultOf(fault)}`,
+      `other nodes would reject the certificate, because it or one of its issuers ${faultOf(fault)}`,
     );
 }
 
