@@ -4,17 +4,18 @@ import type { RaftLog } from './raft-log.js';
 import type { Persist } from './ready.js';
 
 /**
- * The promises of one replica: its term, its vote in that term, and whether this disk knows of them.
+ * Tracks a replica's current term and vote, and whether they are durable.
  *
- * SAFETY: a term is asserted only when it is durable (rule 1).
- * Claim:   no two leaders of one term, whatever crashes (§5.2).
- * Why:     a candidate that was elected, crashed before (term, vote) was on its disk, and restarted one term below, could
- *          vote for another in the same term, or win it again with another log. So its requests, its own vote, its
- *          counting and with it all that a leader says, wait for the report of exactly this term and vote.
- * Rests:   `durable` falls with every change of term or vote, and rises by a report of that term and vote alone; messages
- *          that promise something are held while it is false, and dropped when their term is left before a Ready has
- *          taken them (Outbox).
- * Checked: transcripts/election.txt; rules.test.ts, rule 1; random.test.ts, whenever a message leaves.
+ * SAFETY: a replica acts in a term only after that term is durable (safety rule 1).
+ * Claim:   a term has at most one leader, even across crashes (Raft paper, §5.2).
+ * Why:     suppose that a candidate is elected, crashes before its term and vote are durable, and restarts in the
+ *          previous term. It could then vote for another candidate in the same term, or win that term again with a
+ *          different log. A candidate therefore neither sends vote requests nor counts votes until this exact term and
+ *          vote are durable, and so it cannot send anything as leader before then.
+ * Assumes: every change of term or vote clears `durable`, and only a durability notification for that term and vote
+ *          sets it. `Outbox` holds messages that depend on the hard state while `durable` is false, and drops them if
+ *          the term changes before a Ready takes them.
+ * Tested:  transcripts/election.txt; rules.test.ts (rule 1); random.test.ts, on every sent message.
  */
 export class Ballot {
   #term: number;
@@ -36,23 +37,27 @@ export class Ballot {
     return this.#vote;
   }
 
-  /** Are term and vote on this disk? */
+  /** Whether the current term and vote are on disk. */
   get durable(): boolean {
     return this.#durable;
   }
 
-  /** Does the host have yet to hear of them? */
+  /** Whether the term or vote has changed since the last hard state that was emitted in a Ready. */
   get changed(): boolean {
     return this.#handed.term !== this.#term || this.#handed.vote !== this.#vote;
   }
 
-  /** May `candidate` have our vote in `term`, as far as votes go? `leader`: of our own term, 0: none. */
+  /**
+   * Returns whether the current vote permits voting for `candidate` in `term`. The caller compares the logs.
+   *
+   * @param leader - The leader of this replica's current term, or zero if none is known.
+   */
   isFreeFor(candidate: ReplicaId, term: number, leader: ReplicaId): boolean {
     return term > this.#term || this.#vote === candidate || (this.#vote === 0 && leader === 0);
   }
 
   enterTerm(term: number, vote: ReplicaId): void {
-    invariant(term > this.#term && Number.isSafeInteger(term), 'terms only rise: new, old', term, this.#term);
+    invariant(term > this.#term && Number.isSafeInteger(term), 'the term must increase: new, current', term, this.#term);
     this.#term = term;
     this.#vote = vote;
     this.#durable = false;
@@ -60,25 +65,31 @@ export class Ballot {
 
   voteFor(candidate: ReplicaId): void {
     if (this.#vote === candidate) return;
-    invariant(this.#vote === 0, 'one vote per term: given, asked, term', this.#vote, candidate, this.#term);
+    invariant(this.#vote === 0, 'at most one vote per term: current vote, candidate, term', this.#vote, candidate, this.#term);
     this.#vote = candidate;
     this.#durable = false;
   }
 
-  /** This term is on disk, with `vote`. True if that is what holds now, and was not known. */
+  /**
+   * Records that the current term is on disk with `vote`. Returns true if this makes the current hard state durable.
+   */
   markDurable(vote: ReplicaId): boolean {
     if (this.#durable || vote !== this.#vote) return false;
     this.#durable = true;
     return true;
   }
 
-  // SAFETY: the commit index on disk is a hint that must never be wrong.
-  // Claim:   after a crash, everything up to the recovered commit index is committed.
-  // Why:     the hard state is written before the entries of its Ready. A commit index that covered those could reach the
-  //          disk without them, above the old suffix that they were to replace; so it covers only what is durable already.
-  // Rests:   the caller passes RaftLog.applicable.
-  // Checked: rules.test.ts, "the commit index on disk never covers entries that are not".
-  /** What to write beside appends (or without any), or null if nothing is worth a write. */
+  // SAFETY: the commit index on disk may lag, but must never be too high.
+  // Claim:   after a crash, every entry up to the recovered commit index is committed.
+  // Why:     the hard state is written before the entries of the same Ready. If its commit index covered those entries,
+  //          a crash between the two writes would mark as committed the stale suffix that they were about to replace.
+  //          The commit index therefore covers only entries that are already durable.
+  // Assumes: the caller passes `RaftLog.applicable`.
+  // Tested:  rules.test.ts, "the commit index on disk never covers entries that are not".
+  /**
+   * Returns the hard state for the next Ready, or null if no write is needed. A new commit index alone does not justify
+   * a write, so it is included only if the Ready also has entries.
+   */
   take(appends: boolean, applicable: number): HardState | null {
     const commit = Math.max(this.#handed.commit, applicable);
     if (!this.changed && !(appends && commit > this.#handed.commit)) return null;
@@ -86,7 +97,7 @@ export class Ballot {
     return this.#handed;
   }
 
-  /** What is on disk once this term and vote are, and all of `log`. */
+  /** Returns the marker that identifies the current term, vote and end of the log in a durability notification. */
   persist({ epoch, last, lastTerm }: RaftLog): Persist {
     return { epoch, term: this.#term, vote: this.#vote, lastIndex: last, lastTerm };
   }

@@ -1,13 +1,13 @@
 import { invariant } from './invariant.js';
 
-/** What a group needs that nobody uses. V8 keeps no more numbers than these within the heap. */
+/** The minimum ring size, which suffices for an idle group. V8 stores larger typed arrays outside the heap. */
 const SLOTS_MIN = 8;
 
 /**
- * Record sizes of the retained entries, kept as running totals in a ring of numbers: how many bytes lie between two
- * entries is one subtraction, so nobody counts bytes up and down beside the log.
+ * The record sizes of the entries in the log, stored as prefix sums in a ring buffer, so that the size of any range is
+ * a single subtraction.
  *
- * Invariant: slot (i & mask) holds the bytes of all entries up to i, for i in [compacted, last].
+ * Invariant: for each i in [compacted, last], slot (i % length) holds the total bytes of all entries up to i.
  */
 export class ByteTotals {
   #slots = new Float64Array(SLOTS_MIN);
@@ -19,9 +19,9 @@ export class ByteTotals {
     this.#last = compacted;
   }
 
-  /** The next entry takes `bytes`. */
+  /** Appends the size of the next entry. */
   push(bytes: number): void {
-    invariant(Number.isSafeInteger(bytes) && bytes > 0, 'an entry has bytes', this.#last + 1, bytes);
+    invariant(Number.isSafeInteger(bytes) && bytes > 0, 'an entry size must be a positive integer: index, bytes', this.#last + 1, bytes);
     const total = this.#at(this.#last) + bytes;
     if (this.#last - this.#compacted + 2 > this.#slots.length) this.#resize(this.#slots.length * 2);
     this.#last += 1;
@@ -35,7 +35,8 @@ export class ByteTotals {
   compactTo(index: number): void {
     this.#compacted = index;
     const used = this.#last - index + 1;
-    // A ring that grew for an absent follower shrinks again, with room to spare so that it does not swing.
+    // Shrink a ring that grew while a follower was unreachable. Keep it at most half full, to avoid resizing
+    // repeatedly.
     if (this.#slots.length > SLOTS_MIN && used * 8 <= this.#slots.length) this.#resize(this.#slots.length / 4);
   }
 
@@ -43,12 +44,15 @@ export class ByteTotals {
     return this.between(index - 1, index);
   }
 
-  /** Bytes of the entries after `from` up to and including `to`. */
+  /** Returns the total size of the entries in (from, to]. */
   between(from: number, to: number): number {
     return this.#at(to) - this.#at(from);
   }
 
-  /** The last index <= `to` such that the entries after `from` take at most `bytesMax`; at least one entry. */
+  /**
+   * Returns the highest index <= `to` such that the entries in (from, index] fit in `bytesMax`. The range always
+   * includes at least one entry, even if that entry is larger.
+   */
   fit(from: number, to: number, bytesMax: number): number {
     const limit = this.#at(from) + bytesMax;
     if (this.#at(to) <= limit) return to;
@@ -62,7 +66,7 @@ export class ByteTotals {
     return low;
   }
 
-  /** The first index behind which all entries together take at most `bytesMax`. */
+  /** Returns the lowest index such that the entries after it total at most `bytesMax`. */
   startOfLast(bytesMax: number): number {
     const least = this.#at(this.#last) - bytesMax;
     let low = this.#compacted;
@@ -76,7 +80,7 @@ export class ByteTotals {
   }
 
   #at(index: number): number {
-    invariant(index >= this.#compacted && index <= this.#last, 'index is retained', index, this.#compacted, this.#last);
+    invariant(index >= this.#compacted && index <= this.#last, 'the index must be in the log: index, compacted, last', index, this.#compacted, this.#last);
     return this.#slots[index % this.#slots.length] as number;
   }
 

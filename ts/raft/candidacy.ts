@@ -5,18 +5,21 @@ import type { Verdict } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
 import type { Role } from './ready.js';
 
-/** When a replica stands for election, whom it ignores for its leader's sake, and how its last election goes. */
+/**
+ * The election state of a replica: its election timer, its eligibility to campaign, and the votes of its latest
+ * campaign. It exists in every role.
+ */
 export class Candidacy {
-  /** Of this replica. The less fit it is, the longer it lets others stand first. */
+  /** This replica's disk health, which sets its election priority: the worse the health, the later it campaigns. */
   health: Health = 'well';
-  /** false: it may have forgotten a vote. */
+  /** False if the replica may have lost a vote that it cast. It must then neither vote nor campaign. */
   allowed = true;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
   #tally: Tally;
-  #elapsed = 0; // ticks since a leader was heard of, or a vote was given
+  #elapsed = 0; // Ticks since the last leader message, granted vote or role change.
   #timeout = 0;
-  #unheard: VoteRequest | null = null; // the last one that was ignored for a leader's sake
+  #unheard: VoteRequest | null = null; // The latest pre-vote request that was ignored because the leader seemed alive.
 
   constructor(config: RaftConfig, log: RaftLog) {
     this.#config = config;
@@ -29,22 +32,25 @@ export class Candidacy {
     this.#elapsed += 1;
   }
 
-  /** A leader was heard of. */
+  /** Called when a message from the leader arrives. */
   rewind(): void {
     this.#elapsed = 0;
   }
 
-  // SAFETY: a leader whose connection broke is given up at once.
-  // Claim:   a process that dies is replaced within some round trips, and nothing is risked by it.
-  // Why:     who notices asks for pre-votes, which change nothing. Followers that still hear the leader do not answer, so
-  //          one broken connection does not depose it. If a majority has lost it, another one wins an ordinary election.
-  //          The old leader may live, but without a majority in its term it neither commits nor confirms a read.
-  // Rests:   there are no leases: every linearizable read needs a round.
-  // Checked: transcripts/leader-dies*.txt, link-reset.txt; test/kv/leader-dies.test.ts.
+  // SAFETY: a follower starts an election as soon as its connection to the leader breaks.
+  // Claim:   a leader whose process dies is replaced within a few round trips, without any risk to safety.
+  // Why:     the follower starts with a pre-vote, which changes no state. Followers that are still in contact with the
+  //          leader ignore it, so one broken connection does not depose the leader. If a quorum has lost contact, the
+  //          result is an ordinary election. The old leader may still be running, but without a quorum in its term it
+  //          can neither commit entries nor confirm reads.
+  // Assumes: there are no leader leases: every linearizable read needs a ReadIndex round.
+  // Tested:  transcripts/leader-dies*.txt, link-reset.txt; test/kv/leader-dies.test.ts.
   /**
-   * The connection to the leader broke. Those who are fit to lead stand now, the others some heartbeats later.
+   * Fast-forwards the election timer after the connection to the leader broke. A healthy replica may campaign
+   * immediately, and a less healthy one a few heartbeats later.
    *
-   * @returns the request of one who noticed earlier and was ignored, if its log is as complete as ours; or null
+   * @returns The pre-vote request that was last ignored, if its sender's log is at least as up to date as the local
+   *   log. That sender noticed the failure first, and should now get a response. Otherwise null.
    */
   leaderGone(): VoteRequest | null {
     const { electionTicks, heartbeatTicks } = this.#config;
@@ -56,29 +62,35 @@ export class Candidacy {
   }
 
   /**
-   * Of two that ask for pre-votes at the same moment, one stops, or they would split the votes: the one with less in
-   * its log, and of equals the one with the higher id.
+   * Returns whether this pre-candidate should withdraw in favor of a concurrent one, to avoid a split vote. The replica
+   * with the less up-to-date log withdraws; with equal logs, the one with the higher id does.
    *
-   * @param m - from one whose log is as complete as ours
+   * @param m - A pre-vote request from a replica whose log is at least as up to date as the local log.
    */
   yieldsTo(m: VoteRequest): boolean {
     return m.from < this.#config.id || !(m.index === this.#log.last && m.logTerm === this.#log.lastTerm);
   }
 
-  /** A new attempt, with a new timeout. The jitter keeps replicas from standing all at once. */
+  /** Restarts the election timer with a new timeout. The jitter keeps replicas from campaigning simultaneously. */
   restart(): void {
     this.#elapsed = 0;
     this.#timeout = this.#config.electionTicks + this.#config.electionJitter();
   }
 
-  /** Is it time to stand? Unfit replicas wait until those that are fit had their turn; nobody waits when there is nobody else. */
+  /**
+   * Returns whether the election timeout has expired. Each step down in health adds one election timeout, so that
+   * healthier replicas campaign first. A sole voter does not wait.
+   */
   isDue(role: Role): boolean {
     const { electors } = this.#log.confs.current;
     if (electors.length === 1 && electors[0] === this.#config.id) return role === 'follower';
     return this.#elapsed >= this.#timeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
   }
 
-  /** What leaders are told: to call one that must not stand would be in vain. */
+  /**
+   * The health that is reported to the leader. A replica that must not campaign reports 'stalled', so that it is not
+   * chosen as a transferee.
+   */
   get fitness(): Health {
     return this.allowed ? this.health : 'stalled';
   }
@@ -88,19 +100,22 @@ export class Candidacy {
     return this.health !== 'stalled' && this.allowed && this.#mayBeNeeded;
   }
 
-  // SAFETY: a voter that is leaving stands for election, until it knows that the record without it is committed (thesis §4.2.2).
-  // Claim:   a change of members never leaves a group in which nobody can win.
-  // Why:     that record may have reached only those who leave. The others are still joint and need their votes, but do not get them,
-  //          as their logs are shorter. So one of those who leave has to lead, commit the record, and hand over.
-  // Rests:   it is elected by the configuration in force, in which its own vote does not count.
-  // Checked: transcripts/members-leavers-know-more.txt
+  // SAFETY: a voter that is being removed may campaign until it learns that its removal is committed (Raft thesis,
+  // §4.2.2).
+  // Claim:   a configuration change never leaves a group in which no replica can win an election.
+  // Why:     the entry that leaves the joint configuration may have reached only the outgoing voters. The other voters
+  //          are still in the joint configuration and need the outgoing voters' votes, but are refused because their
+  //          logs are shorter. An outgoing voter must therefore become leader, commit the entry and transfer
+  //          leadership.
+  // Assumes: that voter is elected under its latest configuration, in which its own vote does not count.
+  // Tested:  transcripts/members-leavers-know-more.txt
   get #mayBeNeeded(): boolean {
     const { confs, commit } = this.#log;
     const { id } = this.#config;
     return confs.current.decides(id) || (confs.index > commit && confs.at(confs.index - 1).decides(id));
   }
 
-  /** Asks everybody else, and forgets what was answered before. */
+  /** Discards the votes of the previous round, and returns a request for each other voter. */
   ask(type: VoteRequest['type'], term: number, handedOver: boolean): VoteRequest[] {
     this.#tally = new Tally(this.#log.confs.current);
     return voteRequests(type, this.#log, this.#config.id, term, handedOver);
@@ -115,8 +130,9 @@ export class Candidacy {
   }
 
   /**
-   * A follower of a live leader does not hear candidates: one that was cut off must not depose it (thesis §4.2.3). Unless
-   * that leader has asked for the election.
+   * Returns whether `m` is a vote or pre-vote request that must be ignored because the current leader seems alive. This
+   * keeps a replica that was partitioned from deposing the leader (Raft thesis, §4.2.3). Requests that result from a
+   * leadership transfer are never ignored.
    */
   shieldsLeaderFrom(m: Message, role: Role, leader: ReplicaId): boolean {
     if ((m.type !== 'preVote' && m.type !== 'vote') || m.handedOver || this.#config.checkQuorum === false) return false;

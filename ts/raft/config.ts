@@ -1,64 +1,80 @@
 import { invariant } from './invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
 
-/** What a group is run with. Nothing has a default here: the host's options table is the one place for those. */
+/** The settings of one Raft core. The defaults for required fields are in the multi-Raft layer's options. */
 export interface RaftConfig {
   readonly id: ReplicaId;
-  /** Ticks without a word from a leader before a follower campaigns, and the leader's check-quorum window. */
+  /**
+   * Ticks without a leader message before a follower campaigns. Also the length of the leader's check-quorum window.
+   */
   readonly electionTicks: number;
   /** Ticks between two heartbeats. */
   readonly heartbeatTicks: number;
-  /** Integer ticks added to each election timeout, 0 <= x < electionTicks. The only source of chance. */
+  /**
+   * Returns the ticks to add to an election timeout: an integer in [0, electionTicks). The only source of randomness.
+   */
   readonly electionJitter: () => number;
-  /** Appends on the way to one follower. */
+  /** The maximum number of unacknowledged appends per follower. */
   readonly inflightMessagesMax: number;
-  /** Log bytes on the way to one follower. One append may pass it: an entry larger than the window must be sendable. */
+  /** The maximum unacknowledged log bytes per follower. One append may exceed it, so that large entries can be sent. */
   readonly inflightBytesMax: number;
-  /** Log bytes in one append. An entry larger than this travels alone. */
+  /** The maximum log bytes in one append. A larger entry is sent in an append of its own. */
   readonly appendBytesMax: number;
-  /** Log bytes proposed and not yet committed. One entry is always allowed, whatever its size. */
+  /** The maximum log bytes that are proposed but not committed. A single entry is allowed regardless of its size. */
   readonly uncommittedBytesMax: number;
-  /** Log bytes that a member may be behind and still have the log kept for it. */
+  /** The maximum lag, in log bytes, up to which the leader retains the log for a member. */
   readonly catchUpBytesMax: number;
-  /** Log bytes per tick by which a member far behind gains on the end of the log, as long as a majority does without it. */
+  /**
+   * The catch-up rate of a lagging follower, in log bytes per tick on top of the log's growth. The limit applies only
+   * while the group has a quorum without that follower.
+   */
   readonly catchUpBytesPerTick: number;
-  /** So many groups share that pace, as the host of this member is behind in all of them. Default 1. */
+  /** Returns the number of groups in which the member's node is lagging. They share the catch-up rate. Default: 1. */
   readonly catchUpGroups?: (member: ReplicaId) => number;
-  /** May followers that a majority does without be told late? The host then calls `release` soon after `withholds`. Default: no. */
+  /**
+   * Returns whether thrifty replication is enabled, which delays messages to followers that the quorum does not need.
+   * If it is, the caller must call `flushDeferred` soon after `hasDeferred` becomes true. Default: disabled.
+   */
   readonly isThrifty?: () => boolean;
-  /** Record size of a new leader's blank entry. */
+  /** The record size of the no-op entry that a new leader appends. */
   readonly blankBytes: number;
-  /** This log began behind a state that others have: whoever has neither it nor an entry cannot lead. Default false. */
+  /**
+   * True if the group started from existing data, as the child of a split does. A replica with neither that data nor
+   * any entry must then not campaign. Default: false.
+   */
   readonly needsState?: boolean;
-  /** Ask whether an election could be won before disturbing anybody with a new term. Default true. */
+  /** Whether to run a pre-vote before incrementing the term. Default: true. */
   readonly preVote?: boolean;
-  /** A leader that has not heard from a quorum for a window steps down, and followers of a live leader refuse others. Default true. */
+  /**
+   * Whether a leader steps down after an election timeout without responses from a quorum, and followers of a live
+   * leader ignore vote requests. Default: true.
+   */
   readonly checkQuorum?: boolean;
 }
 
-/** What this replica's disk held when it was opened. */
+/** The state that a replica recovers from disk at startup. */
 export interface InitialState {
   readonly hardState: HardState;
-  /** The entries up to here have been removed from the log. 0, term 0: none. */
+  /** The last entry that was removed by log compaction. The index and term are zero if there is none. */
   readonly compactedIndex: number;
   readonly compactedTerm: number;
-  /** [first index, term] of each run of entries of one term, ascending, from compactedIndex + 1 on. */
+  /** The first index and the term of each run of entries with the same term, ascending from compactedIndex + 1. */
   readonly termRuns: readonly (readonly [first: number, term: number])[];
-  /** Record bytes of the entries compactedIndex + 1, + 2, … */
+  /** The record size of each entry, starting at compactedIndex + 1. */
   readonly sizes: ArrayLike<number>;
-  /** Who belongs to the group by a committed record, and each later change that the log holds, with their indexes, ascending. */
+  /** A committed configuration, followed by each later configuration in the log, in ascending order of index. */
   readonly confs: readonly (readonly [index: number, conf: ConfState])[];
-  /** Applied to the store, durably or by replay, before the first step. */
+  /** The last index that was applied to the store, durably or by replay, before the Raft core starts. */
   readonly appliedIndex: number;
 }
 
-/** Refuses, never repairs: a value changed behind the user's back is one that nobody can reason about. */
+/** Throws `InvariantError` if a setting is invalid. Invalid values are never adjusted silently. */
 export function checkConfig(c: RaftConfig): void {
-  invariant(Number.isSafeInteger(c.id) && c.id > 0, 'id is a positive integer', c.id);
+  invariant(Number.isSafeInteger(c.id) && c.id > 0, 'id must be a positive integer', c.id);
   invariant(c.heartbeatTicks >= 1, 'heartbeatTicks >= 1', c.heartbeatTicks);
   invariant(c.electionTicks > c.heartbeatTicks, 'electionTicks > heartbeatTicks', c.electionTicks, c.heartbeatTicks);
-  invariant(c.inflightMessagesMax >= 1 && c.inflightBytesMax >= 1, 'the in-flight window admits a message');
-  invariant(c.appendBytesMax >= 1 && c.uncommittedBytesMax >= 1, 'appends and proposals admit a byte');
+  invariant(c.inflightMessagesMax >= 1 && c.inflightBytesMax >= 1, 'inflightMessagesMax >= 1 and inflightBytesMax >= 1');
+  invariant(c.appendBytesMax >= 1 && c.uncommittedBytesMax >= 1, 'appendBytesMax >= 1 and uncommittedBytesMax >= 1');
   invariant(c.catchUpBytesPerTick >= 1, 'catchUpBytesPerTick >= 1', c.catchUpBytesPerTick);
-  invariant(c.catchUpBytesMax >= 0 && c.blankBytes >= 1, 'catchUpBytesMax >= 0 and blankBytes >= 1');
+  invariant(c.catchUpBytesMax >= 0 && c.blankBytes >= 1, 'catchUpBytesMax >= 0 and noopEntryBytes >= 1');
 }

@@ -2,23 +2,25 @@ import { invariant } from './invariant.js';
 import type { ConfState, ReplicaId } from './messages.js';
 import { Majority, type Verdict } from './quorum.js';
 
-/** What a change asks for. */
+/** The target of a configuration change. */
 export type Members = Pick<ConfState, 'voters' | 'learners'>;
 
-// SAFETY: members that change while the group goes on (Ongaro and Ousterhout 2014, §6; Ongaro 2014, §4.3).
-// Claim:   no two leaders of one term, and nothing committed is ever lost, however many members come and go at once.
-// Why:     no majority of the new voters need meet one of the old. So there is a configuration between them in which every decision
-//          (votes, commit, reads, whether a leader is still followed) needs a majority of both. Whoever decides by the old one
-//          alone, or by the new one alone, meets whoever decides by both.
-// Rests:   a configuration is in force from the moment it is in a log, committed or not, and no longer when it is truncated
-//          (Configurations); the new one is left alone only when the joint one is committed (Leadership.proposeConf).
-// Checked: test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/members.test.ts, where members change in any weather.
-/** Who decides in a group, and by which majorities. Never changes. */
+// SAFETY: configuration changes use joint consensus (Raft paper, §6; Raft thesis, §4.3).
+// Claim:   a term has at most one leader and no committed entry is lost, however many voters change at once.
+// Why:     a majority of the new voters need not intersect a majority of the old voters. The group therefore passes
+//          through a joint configuration, in which elections, commits, reads and check-quorum need a majority of both
+//          sets. A joint quorum intersects every old quorum and every new quorum.
+// Assumes: a configuration takes effect as soon as it is appended, and is reverted if its entry is truncated
+//          (`ConfigurationHistory`). The leader leaves the joint configuration only after that is committed
+//          (`endConfChange`).
+// Tested:  test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/members.test.ts, which changes members
+//          under network faults.
+/** An immutable set of voters and learners, with the quorum calculations for it. */
 export class Configuration implements ConfState {
   readonly voters: readonly ReplicaId[];
   readonly outgoing: readonly ReplicaId[];
   readonly learners: readonly ReplicaId[];
-  /** All whose vote counts: of one half, or of both. Ascending. */
+  /** The union of the incoming and outgoing voters, in ascending order. */
   readonly electors: readonly ReplicaId[];
   readonly #incoming: Majority;
   readonly #outgoing: Majority | null;
@@ -33,18 +35,17 @@ export class Configuration implements ConfState {
     const all = [...this.electors, ...learners];
     invariant(
       all.every((id) => Number.isSafeInteger(id) && id > 0),
-      'members have positive ids',
+      'member ids must be positive integers',
     );
-    invariant(new Set(voters).size === voters.length, 'no voter is named twice', voters.length);
-    invariant(new Set(all).size === all.length, 'nobody is a voter and a learner, or named twice', all.length);
+    invariant(new Set(voters).size === voters.length, 'voter ids must be unique: count', voters.length);
+    invariant(new Set(all).size === all.length, 'learner ids must be unique and differ from voter ids: member count', all.length);
   }
 
-  /** Is the group on its way from one set of voters to another? */
   get isJoint(): boolean {
     return this.#outgoing !== null;
   }
 
-  /** Does its vote count, in one half at least? */
+  /** Returns whether `id` is an incoming or outgoing voter. */
   decides(id: ReplicaId): boolean {
     return this.electors.includes(id);
   }
@@ -53,13 +54,16 @@ export class Configuration implements ConfState {
     return this.decides(id) || this.learners.includes(id);
   }
 
-  /** The highest value that enough have reached. */
+  /** Returns the highest value, such as a match index, that a quorum has reached. */
   reached(reachedBy: (id: ReplicaId) => number): number {
     const incoming = this.#incoming.reached(reachedBy);
     return this.#outgoing === null ? incoming : Math.min(incoming, this.#outgoing.reached(reachedBy));
   }
 
-  /** undefined: has not answered. Lost as soon as one half cannot be won any more. */
+  /**
+   * Returns the result of a vote, which is lost as soon as either majority is out of reach. `voteOf` returns undefined
+   * for a voter that has not responded.
+   */
   verdict(voteOf: (id: ReplicaId) => boolean | undefined): Verdict {
     const incoming = this.#incoming.verdict(voteOf);
     if (this.#outgoing === null || incoming === 'lost') return incoming;
@@ -67,18 +71,18 @@ export class Configuration implements ConfState {
     return outgoing === 'won' ? incoming : outgoing;
   }
 
-  /** The first record of a change to `wanted`: by both majorities if other voters are to decide. */
+  /** Returns the first configuration of a change to the given members. It is joint if the set of voters changes. */
   towards({ voters, learners }: Members): Configuration {
-    invariant(!this.isJoint, 'one change at a time');
+    invariant(!this.isJoint, 'a configuration change must not start from a joint configuration');
     invariant(
       learners.every((id) => !this.voters.includes(id)),
-      'a voter leaves, and does not become a learner',
+      'a voter must not be demoted to a learner',
     );
     const stays = voters.length === this.voters.length && voters.every((id) => this.voters.includes(id));
     return new Configuration({ voters, outgoing: stays ? [] : this.voters, learners });
   }
 
-  /** The last record of a change. */
+  /** Returns the configuration that follows this joint one and completes the change. */
   left(): Configuration {
     return new Configuration({ voters: this.voters, outgoing: [], learners: this.learners });
   }

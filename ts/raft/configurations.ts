@@ -3,21 +3,21 @@ import { invariant } from './invariant.js';
 import type { ConfState } from './messages.js';
 
 interface Recorded {
-  /** Of the record; 0: from the start. */
+  /** The log index of the configuration entry. Zero for the initial configuration. */
   readonly index: number;
   readonly configuration: Configuration;
 }
 
 /**
- * The configurations that a log holds. The last one is in force, committed or not; when its record is overwritten, the one before
- * it is again.
+ * The configurations in a log. The latest one is in effect even before it is committed. If its entry is truncated, the
+ * previous one takes effect again.
  */
 export class Configurations {
-  /** Ascending; the first one may be compacted. */
+  /** In ascending order of index. The first one may already be compacted from the log. */
   #recorded: Recorded[];
   #current: Configuration;
 
-  /** @param recorded - with their indexes, ascending; the first one is committed */
+  /** @param entries - Configurations in ascending order of index. The first one must be committed. */
   constructor(recorded: readonly (readonly [index: number, conf: ConfState])[]) {
     this.#recorded = recorded.map(([index, conf]) => ({ index, configuration: new Configuration(conf) }));
     this.#current = this.#last().configuration;
@@ -27,30 +27,30 @@ export class Configurations {
     return this.#current;
   }
 
-  /** Of the record that the current one is from. */
+  /** The log index of the current configuration. */
   get index(): number {
     return this.#last().index;
   }
 
-  /** Of the first one. The group has committed that far, though this log may not know it yet. */
+  /** The log index of the oldest configuration. That entry is committed, even if the local commit index is lower. */
   get settled(): number {
     return this.#recorded[0]?.index ?? 0;
   }
 
-  /** The last one at or below `index`. */
+  /** Returns the configuration that is in effect at `index`. */
   at(index: number): Configuration {
     let found = this.#recorded[0] as Recorded;
     for (const recorded of this.#recorded) if (recorded.index <= index) found = recorded;
     return found.configuration;
   }
 
-  /** That of the record at `index`, if it is one. */
+  /** Returns the configuration in the entry at `index`, or undefined if that is not a configuration entry. */
   recordedAt(index: number): Configuration | undefined {
     return this.#recorded.find((recorded) => recorded.index === index)?.configuration;
   }
 
   append(index: number, conf: ConfState): void {
-    invariant(index > this.index, 'configurations are recorded in order', index, this.index);
+    invariant(index > this.index, 'configuration indexes must increase: new, latest', index, this.index);
     this.#recorded.push({ index, configuration: new Configuration(conf) });
     this.#current = this.#last().configuration;
   }
@@ -61,12 +61,12 @@ export class Configurations {
     this.#current = this.#last().configuration;
   }
 
-  /** Those that were superseded up to here are of no use any more. */
+  /** Drops the configurations that were superseded at or before `index`. */
   compactTo(index: number): void {
     while ((this.#recorded[1]?.index ?? Number.POSITIVE_INFINITY) <= index) this.#recorded.shift();
   }
 
-  /** The log begins behind a snapshot, which holds this one. */
+  /** Replaces the history with the configuration of an installed snapshot. */
   restore(index: number, conf: ConfState): void {
     this.#recorded = [{ index, configuration: new Configuration(conf) }];
     this.#current = this.#last().configuration;
@@ -74,7 +74,7 @@ export class Configurations {
 
   #last(): Recorded {
     const last = this.#recorded.at(-1);
-    invariant(last !== undefined, 'there is always a configuration');
+    invariant(last !== undefined, 'the configuration history must not be empty');
     return last;
   }
 }

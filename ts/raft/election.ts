@@ -3,7 +3,7 @@ import type { Message, ReplicaId, VoteReply, VoteRequest } from './messages.js';
 import type { Verdict } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
 
-/** The answers to one round of vote requests. A voter's first answer counts. */
+/** The responses to one round of vote requests. Only a voter's first response counts. */
 export class Tally {
   readonly #conf: Configuration;
   readonly #votes = new Map<ReplicaId, boolean>();
@@ -21,7 +21,7 @@ export class Tally {
   }
 }
 
-/** Asks every elector but `from`, in ascending order, to elect it with this log in `term`. */
+/** Returns a vote request for every voter except `from`, in ascending order of id. */
 export function voteRequests(
   type: VoteRequest['type'],
   log: RaftLog,
@@ -38,21 +38,21 @@ export function voteReply(m: VoteRequest, term: number, granted: boolean): VoteR
 }
 
 /**
- * Pre-votes speak of a term that nobody has entered, so nobody enters it on hearing of it. A refusal is different: it
- * names the term that the voter really is in.
+ * Returns whether `m.term` is a term that the candidate has not entered yet, which the receiver must not adopt. That
+ * applies to pre-vote requests and grants. A pre-vote rejection carries the voter's actual term.
  */
 export function speaksOfFutureTerm(m: Message): boolean {
   return m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted);
 }
 
-/** Who leads the term that the message is of, as far as it tells; 0 if it does not. */
+/** Returns the leader of `m.term` if the message type identifies it, and zero otherwise. */
 export function leaderNamedBy(m: Message): ReplicaId {
   return m.type === 'append' || m.type === 'heartbeat' || m.type === 'snapshot' ? m.from : 0;
 }
 
 /**
- * What a sender of an earlier term is told, so that it learns of `term`: a leader steps down, a candidate stops asking in
- * vain. null: an answer to a question of an earlier term, which needs none.
+ * Returns the rejection for a message from an earlier term. It carries `term`, so that a stale leader or candidate
+ * steps down. Returns null if the message needs no reply.
  */
 export function answerToStale(m: Message, term: number): Message | null {
   switch (m.type) {
@@ -67,7 +67,7 @@ export function answerToStale(m: Message, term: number): Message | null {
         from: m.to,
         to: m.from,
         term,
-        session: 0, // of no relation: whoever led an earlier term may lead this one, too, and count its sessions anew
+        session: 0, // Matches no session. The sender may lead the current term too, with its session numbers restarted.
         granted: false,
         index: 0,
         hintIndex: 0,

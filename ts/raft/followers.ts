@@ -6,7 +6,7 @@ import type { RaftLog } from './raft-log.js';
 
 const NOBODY: readonly never[] = Object.freeze([]);
 
-/** A leader's relations with all others who belong to the group, for one term. */
+/** The leader's `Progress` for every other member of the group, for one term. */
 export class Followers {
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
@@ -28,18 +28,23 @@ export class Followers {
     return this.#byId.values();
   }
 
-  /** Relations begun in this term: each has a number of its own. */
+  /**
+   * The highest replication session number that was assigned in this term. Each new `Progress` gets the next number.
+   */
   get sessions(): number {
     return this.#sessions;
   }
 
-  // SAFETY: a replica whose record is not committed yet.
-  // Claim:   nobody is ever contacted under an id that is given to somebody else later.
-  // Why:     who is new is a learner first, and is contacted only when the record that names it is committed; one that is
-  //          overwritten instead frees its id. A voter was a learner before, so its first record is committed.
-  // And:     who leaves is told until the record that leaves it out is committed, so that most learn that they are out.
-  // Checked: transcripts/members-truncated.txt
-  /** Begins and ends relations as the configurations say: those in force, and those committed. */
+  // SAFETY: a new member is not contacted until the entry that adds it is committed.
+  // Claim:   the leader never contacts a replica under an id that is later assigned to a different replica.
+  // Why:     an id is reused only if the entry that introduced it is overwritten. A new member starts as a learner, and
+  //          learners are tracked only from the committed configuration. Every voter was a learner before, so its id is
+  //          already committed.
+  // Tested:  transcripts/members-truncated.txt
+  /**
+   * Tracks the voters of the current configuration and all members of the committed one, and drops all others. A
+   * removed member thus receives messages until its removal is committed, so it usually learns of the removal.
+   */
   adjust(): void {
     const { confs, commit } = this.#log;
     const committed = confs.at(commit);
@@ -50,7 +55,7 @@ export class Followers {
     }
   }
 
-  /** A relation with somebody of whom nothing is known, instead of any before. */
+  /** Starts a new replication session with `id`, and discards any earlier progress. */
   begin(id: ReplicaId): void {
     this.#sessions += 1;
     const { inflightMessagesMax, inflightBytesMax } = this.#config;
@@ -64,7 +69,10 @@ export class Followers {
     this.#someFull = [...this].some((other) => other.health === 'full');
   }
 
-  /** Electors whose disks are full, if that keeps entries from being written: on ours, or on too many. */
+  /**
+   * Returns the voters whose disks are full, if they block writes: either the leader's disk is full, or the reachable
+   * voters with free space are not a quorum. Otherwise returns an empty list.
+   */
   roomless(health: Health): readonly ReplicaId[] {
     if (!this.#someFull && health !== 'full') return NOBODY;
     const { id } = this.#config;
@@ -75,7 +83,10 @@ export class Followers {
     return health !== 'full' && current.verdict(hasRoom) === 'won' ? NOBODY : full;
   }
 
-  /** Up to here, nobody for whom the log is kept needs it. */
+  /**
+   * Returns the lowest match index among the followers for which the log is retained, capped at the leader's durable
+   * and commit indexes.
+   */
   leastMatch(): number {
     let least = Math.min(this.#log.durable, this.#log.commit);
     for (const follower of this) {
@@ -90,16 +101,17 @@ export class Followers {
     const all = [...current.electors, ...current.learners].sort((a, b) => a - b);
     return all.flatMap((member) => {
       if (member === id) return [ownStatus(id, this.#log)];
-      const follower = this.get(member); // none: a learner whose record is not committed yet
+      const follower = this.get(member); // Undefined for a learner whose addition is not committed yet.
       return follower === undefined ? [] : [follower.status(this.#isOutrun(follower))];
     });
   }
 
   /**
-   * Is the follower so far behind that the log is no longer kept for it? It is still sent what the log has.
+   * Returns whether the follower lags so far that the log is no longer retained for it. It still receives any entries
+   * that remain in the log.
    *
-   * A new leader knows nothing about anybody's match: until a follower's position is established, or a whole window has
-   * passed in silence, it is behind in appearance only.
+   * A new leader starts every match index at zero, so a follower does not count as lagging until its position is known,
+   * or until it has been silent for a whole check-quorum window.
    */
   #isOutrun(follower: Progress): boolean {
     if (follower.state === 'snapshot') return true;

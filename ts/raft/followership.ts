@@ -13,12 +13,15 @@ import { objectionToLeader } from './objections.js';
 import type { RaftLog } from './raft-log.js';
 import type { SnapshotPoint } from './ready.js';
 
-/** What a replica does for whoever leads, over all terms: takes in what they send, and owes them answers. */
+/**
+ * The follower side of a replica, across terms. Handles appends, heartbeats and snapshots, and produces the replies.
+ * The state that is reset in each term is in `FollowerTermState`.
+ */
 export class Followership {
   readonly #log: RaftLog;
   readonly #id: ReplicaId;
   readonly #installation = new Installation();
-  #following: Following; // of this term
+  #following: Following;
   #truncatable: number;
 
   constructor(log: RaftLog, id: ReplicaId, term: number, truncatable: number) {
@@ -28,7 +31,9 @@ export class Followership {
     this.#truncatable = truncatable;
   }
 
-  /** As the leaders said, or this replica when it was one. Never goes back. */
+  /**
+   * The highest compaction limit received from a leader, or computed while this replica was leader. Never decreases.
+   */
   get truncatable(): number {
     return this.#truncatable;
   }
@@ -41,32 +46,38 @@ export class Followership {
     this.#following = new Following(this.#log, this.#id, term);
   }
 
-  /** What in a message that only a leader of `current` or a later term sends cannot be true; '': nothing. */
+  /**
+   * Checks a leader's message of `currentTerm` or later against the local state. Returns a description of the protocol
+   * violation, or '' if there is none.
+   */
   objection(m: LeaderMessage | TimeoutNow, current: number): string {
     const { leader, proven } = this.#following;
     const inThisTerm = m.term === current;
-    if (inThisTerm && leader !== 0 && leader !== m.from) return `it leads term ${m.term}, whose leader is ${leader}`;
+    if (inThisTerm && leader !== 0 && leader !== m.from) return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
     return m.type === 'timeoutNow' ? '' : objectionToLeader(m, this.#log, inThisTerm ? proven : this.#log.commit);
   }
 
-  /** The connection to `id` broke. */
+  /** Called when the connection to `id` breaks. */
   onUnreachable(id: ReplicaId): void {
     if (id === this.#following.leader) this.#following.forgetSession();
   }
 
-  /** Returns the refusal to send, if it is one. While a snapshot is being installed, all that counts is that the leader lives. */
+  /**
+   * Handles a message from the leader, and returns the rejection to send, if any. While a snapshot is being installed,
+   * every message is treated as a heartbeat.
+   */
   onLeaderMessage(m: LeaderMessage, health: Health): AppendReply | null {
     const refusal = this.#take(m, health);
     this.raiseTruncatable(Math.min(m.truncatable, this.#log.commit));
     return refusal;
   }
 
-  /** State machine and log are being replaced by a snapshot. */
+  /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
     return this.#installation.underWay;
   }
 
-  /** Is there something to be replaced now? */
+  /** Returns whether the next Ready should request a snapshot installation. */
   installIsDue(termDurable: boolean): boolean {
     return this.#installation.isDue(termDurable);
   }
@@ -85,7 +96,7 @@ export class Followership {
     this.#installation.end(index);
   }
 
-  /** Would takeReply return one? */
+  /** Whether `takeReply` would return a reply. */
   get owes(): boolean {
     return this.#following.owes;
   }

@@ -11,10 +11,10 @@ import type {
 import type { RaftLog } from './raft-log.js';
 
 /**
- * A replica's relation to the leader of one term: what has been proven to match it, and what it is owed in replies.
+ * A follower's state for one term: how far its log is known to match the leader's, and which replies are pending.
  *
- * Replies are formed when a Ready is made, so that any number of appends in a turn cost one acknowledgement, and an
- * append whose entries are still on their way to the disk is acknowledged by the report that they have arrived.
+ * Replies are built together with the Ready, so all appends of a turn share one acknowledgement. Entries that are still
+ * being written are acknowledged after their durability notification arrives.
  */
 export class Following {
   readonly #log: RaftLog;
@@ -23,7 +23,7 @@ export class Following {
   #leader: ReplicaId = 0;
   #session = 0;
   #proven: number;
-  #acked = -1; // the last index acknowledged in this session; -1: none yet
+  #acked = -1; // The last index acknowledged in this session, or -1 if none.
   #ackOwed = false;
   #echoOwed = false;
   #round = 0;
@@ -35,18 +35,21 @@ export class Following {
     this.#proven = log.commit;
   }
 
-  // SAFETY: what an acknowledgement promises (rule 2).
-  // Claim:   an entry counted for this replica is on its disk, and is the leader's entry.
-  // Why:     durable alone is not enough: a suffix of an old term can be on disk and wrong. Proven alone is not either: the
-  //          entry may still be on its way. #proven starts at the commit index, which every later leader holds by Leader
-  //          Completeness (§5.4.3), and rises only by appends of this term whose preceding entry matched (Log Matching).
-  // Rests:   #proven belongs to one term: a new term makes a new Following. durable falls with each truncation.
-  // Checked: transcripts/follower-disk-slow.txt; rules.test.ts, rule 2; random.test.ts, when a granted reply leaves.
+  // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log (safety rule 2).
+  // Claim:   every entry that the leader counts for this replica is on this replica's disk and equals the leader's
+  //          entry.
+  // Why:     both conditions are needed. A suffix from an old term can be durable but wrong, and a matching entry may
+  //          not be written yet. `#matchIndex` starts at the commit index, which every later leader has by Leader
+  //          Completeness (Raft paper, §5.4.3). It advances only through committed snapshots, and through appends of
+  //          this term whose preceding entry matched (Log Matching).
+  // Assumes: each term gets a new `FollowerTermState`, and truncating the log lowers its durable index.
+  // Tested:  transcripts/follower-disk-slow.txt; rules.test.ts (rule 2); random.test.ts, on every successful append
+  //          reply.
   #promised(): number {
     return Math.min(this.#log.durable, this.#proven);
   }
 
-  /** Up to here the log is known to match whoever leads this term. */
+  /** The highest index up to which the log is known to match the leader of this term. */
   get proven(): number {
     return this.#proven;
   }
@@ -56,8 +59,8 @@ export class Following {
   }
 
   /**
-   * The connection to the leader broke. What it repeats in replies begins anew: had somebody else spoken in its name, with numbers
-   * that the leader never gave, it would answer in vain until the next term.
+   * Resets the session and read round that replies echo, after the connection to the leader broke. If an impostor had
+   * sent numbers that the leader never issued, the leader would otherwise discard every reply until the next term.
    */
   forgetSession(): void {
     this.#session = 0;
@@ -65,16 +68,18 @@ export class Following {
     this.#acked = -1;
   }
 
-  /** Takes the entries in. Returns the refusal to send if the log does not hold the entry that they follow. */
+  /**
+   * Appends the entries of `m`. Returns a rejection if the log lacks the entry that precedes them, and null otherwise.
+   */
   onAppend(m: Append, health: Health): AppendReply | null {
     this.#listen(m);
     const log = this.#log;
-    // Below the commit index nothing needs comparing: the leader holds it all, even what is compacted here.
+    // Committed entries match every leader's log, so they need no comparison, even if they are compacted locally.
     const matches = m.index <= log.commit || log.holds(m.index, m.logTerm);
     if (!matches) return this.#refusal(m, health);
     invariant(
       m.last === m.index + m.entries.length,
-      'an append carries what it says',
+      'an append must contain the entries in its index range: index, last, count',
       m.index,
       m.last,
       m.entries.length,
@@ -87,15 +92,16 @@ export class Following {
     return null;
   }
 
-  // SAFETY: which snapshot replaces a log (§7; etcd-io/raft, raft.restore).
-  // Claim:   nothing committed here is ever taken back, and of the rest exactly that is dropped which cannot be kept.
-  // Why:     a snapshot up to our commit index says nothing new. A log that holds its last entry agrees with it on all
-  //          before (Log Matching), so what follows that entry is kept, and only the commit index moves. Any other log
-  //          ends before that entry or holds another one in its place, and what follows another one can never be
-  //          committed, as the snapshot's is.
-  // And:     what was acknowledged in this term lies below it: a proven log that reaches it would hold its last entry.
-  // Checked: transcripts/snapshot-old.txt, snapshot-matching-log.txt, snapshot-conflict.txt; snapshots.test.ts.
-  /** Must log and state machine be replaced by it? If not, it is acknowledged. */
+  // SAFETY: a snapshot replaces the log only if the log lacks the snapshot's last entry (Raft paper, §7; `raft.restore`
+  // in etcd-io/raft).
+  // Claim:   no committed entry is lost, and no entry is dropped that could still be committed after the snapshot.
+  // Why:     a snapshot at or below the commit index adds nothing. If the log contains the snapshot's last entry, it
+  //          also matches all earlier ones (Log Matching), so the log is kept and only the commit index advances.
+  //          Otherwise the log is shorter or has a conflicting entry at that index, and entries that follow a conflict
+  //          with a committed entry can never be committed. In that case every index acknowledged in this term is below
+  //          the snapshot's, because a matching log that reached that index would contain the snapshot's last entry.
+  // Tested:  transcripts/snapshot-old.txt, snapshot-matching-log.txt, snapshot-conflict.txt; snapshots.test.ts.
+  /** Returns true if the snapshot must be installed. Otherwise the log already covers it, and it is acknowledged. */
   onSnapshot(m: SnapshotMessage): boolean {
     this.#listen(m);
     this.#echo(m);
@@ -103,7 +109,7 @@ export class Following {
     if (m.index > log.commit && !log.holds(m.index, m.logTerm)) {
       invariant(
         this.#proven < m.index,
-        'what is proven agrees with every snapshot: proven, index',
+        'a snapshot must not conflict with matched entries: match index, snapshot index',
         this.#proven,
         m.index,
       );
@@ -115,13 +121,16 @@ export class Following {
     return false;
   }
 
-  /** The log begins behind a snapshot that ends with `index`: committed, hence held by every leader from now on. */
+  /**
+   * Called after a snapshot that ends at `index` was installed. That entry is committed, so it matches every later
+   * leader's log.
+   */
   onRestored(index: number): void {
     this.#proven = Math.max(this.#proven, index);
     this.#ackOwed = this.#leader !== 0;
   }
 
-  /** Always to be answered, and never refused. */
+  /** Handles a heartbeat, which always gets a reply and is never rejected. */
   onHeartbeat(m: LeaderMessage): void {
     this.#listen(m);
     this.#log.commitTo(Math.min(m.commit, this.#proven));
@@ -129,12 +138,14 @@ export class Following {
     this.#round = Math.max(this.#round, m.round);
   }
 
-  /** Would takeReply return one? */
+  /** Whether `takeReply` would return a reply. */
   get owes(): boolean {
     return this.#echoOwed || this.#canAcknowledge();
   }
 
-  /** What the leader should hear now, if anything. A read round is repeated at once, whatever the disk does. */
+  /**
+   * Returns the pending reply to the leader, or null. A read round is echoed without waiting for entries to be durable.
+   */
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
     if (!this.owes) return null;
     const acknowledges = this.#canAcknowledge();
@@ -144,7 +155,7 @@ export class Following {
     if (!acknowledges) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
     this.#ackOwed = this.#log.durable < this.#proven;
     this.#acked = index;
-    const granted = true; // without a hint
+    const granted = true; // A successful reply has no conflict hint.
     return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
   }
 
@@ -152,24 +163,27 @@ export class Following {
     return this.#ackOwed && (this.#log.durable >= this.#proven || this.#promised() > this.#acked);
   }
 
-  /** A read round that is new is repeated at once. */
+  /** Schedules an immediate reply if `m` carries a new read round. */
   #echo(m: LeaderMessage): void {
     this.#echoOwed ||= m.round > this.#round;
     this.#round = Math.max(this.#round, m.round);
   }
 
   #listen(m: LeaderMessage): void {
-    invariant(this.#leader === 0 || this.#leader === m.from, 'one leader per term', this.#leader, m.from, m.term);
+    invariant(this.#leader === 0 || this.#leader === m.from, 'at most one leader per term: known leader, sender, term', this.#leader, m.from, m.term);
     this.#leader = m.from;
     if (m.session <= this.#session) return;
     this.#session = m.session;
     this.#acked = -1;
   }
 
-  /** Says where the logs may agree, so that the leader need not step back entry by entry (§5.3, end). */
+  /**
+   * Builds a rejection with a hint of where the logs may match, so that the leader need not back up one entry at a time
+   * (Raft paper, end of §5.3).
+   */
   #refusal(m: Append, health: Health): AppendReply {
     const hintIndex = this.#log.lastAtMost(m.index, m.logTerm);
-    invariant(hintIndex >= this.#log.commit, 'what is committed matches every leader', hintIndex, this.#log.commit);
+    invariant(hintIndex >= this.#log.commit, 'committed entries must match the leader: hint index, commit', hintIndex, this.#log.commit);
     return {
       type: 'appendReply',
       from: this.#id,

@@ -8,7 +8,7 @@ import type { RaftLog } from './raft-log.js';
 import type { ReadOnly } from './read-only.js';
 import type { Ready } from './ready.js';
 
-/** Where a replica notes what it has decided. */
+/** The components of the Raft core whose pending output goes into a Ready. */
 interface Parts {
   readonly log: RaftLog;
   readonly ballot: Ballot;
@@ -17,11 +17,11 @@ interface Parts {
   readonly outbox: Outbox;
 }
 
-/** What a replica has decided, and nobody outside was told yet: gathered into one Ready, and handed out once. */
+/** Collects the pending output of the Raft core into a Ready. Each item is emitted exactly once. */
 export class Handout {
   readonly #parts: Parts;
-  #apply: number; // up to here, entries were handed out to be applied
-  /** Appended on election, not yet handed out. */
+  #apply: number; // The highest index that was emitted to be applied.
+  /** The no-op entry that was appended on winning an election, until it is emitted. */
   blank: Entry | null = null;
 
   constructor(parts: Parts, applied: number) {
@@ -29,12 +29,14 @@ export class Handout {
     this.#apply = applied;
   }
 
-  /** A snapshot has brought the state machine to `index`. */
+  /** Called after a snapshot has advanced the state machine to `index`. */
   applied(index: number): void {
     this.#apply = index;
   }
 
-  /** Is there anything? Cheap. @param leadership - null: this replica does not lead */
+  /**
+   * Returns whether there may be pending output. This check is cheap. `leaderState` is null unless this replica leads.
+   */
   isDue(leadership: Leadership | null): boolean {
     const { log, ballot, followership, reads, outbox } = this.#parts;
     return (
@@ -70,7 +72,7 @@ export class Handout {
     };
   }
 
-  /** Up to where entries may be applied. */
+  /** Returns the highest index that may be applied. It does not advance while a snapshot is being installed. */
   #applicable(): number {
     const { log, followership } = this.#parts;
     return followership.installing ? this.#apply : log.applicable;
@@ -79,7 +81,7 @@ export class Handout {
   #tellOthers(leadership: Leadership | null, fitness: Health): void {
     const { ballot, followership, outbox } = this.#parts;
     if (leadership !== null) {
-      invariant(ballot.durable, 'a leader speaks only of a durable term', ballot.term);
+      invariant(ballot.durable, 'a leader must not send before its term is durable: term', ballot.term);
       leadership.tell((m) => outbox.post(m));
       return;
     }

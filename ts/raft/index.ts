@@ -1,21 +1,22 @@
-// ts/raft: the protocol of one Raft group as a pure state machine.
+// The Raft core: the protocol of one replica as a deterministic state machine.
 //
-// In:   step(message), tick(), propose(bytes), readIndex(context), onDurable(report), onApplied(index), onInstalled(index), …
-// Out:  one Ready per turn. The same inputs in the same order give the same Ready, byte for byte.
-// Not:  clock, randomness (election jitter is an input), promises, logging, the bytes of any entry or any wire.
-// May import: ./* alone. If you need a timer here, the decision belongs in ts/host.
+// Inputs are method calls on RaftNode, such as step(), tick(), propose(), readIndex() and onDurable(). The output is
+// one Ready per turn, and the same inputs in the same order always produce the same Ready. The core has no clock,
+// randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from other
+// directories; logic that needs a timer belongs in ts/host.
 //
-// raft-node.ts holds the roles and decides who handles what; the work is done by
-//   ballot.ts      term and vote, and when they may be spoken of   leadership.ts  a leader's view: replication, commit, reads
-//   following.ts   a follower's view: what matches, what it owes   progress.ts    one follower, as its leader sees it
-//   raft-log.ts    entries as (index, term, bytes)                 read-only.ts   rounds that make reads linearizable
-//   followership.ts  following.ts over all terms                   installation.ts  a snapshot in place of log and state
-//   candidacy.ts   when it stands for election                     transfer.ts    leadership that is handed over
-//   objections.ts  what no honest replica says                     quorum-window.ts  how long a leader may hear nothing
-//   configuration.ts  who decides, and by which majorities         configurations.ts  those that a log holds
-//   member-change.ts  when a change may begin and end              followers.ts   a leader's relations, one for each member
-//   handout.ts     what was decided, as one Ready
-// Start at raft-node.ts, then read test/raft/transcripts/election.txt.
+// - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
+// - ready.ts, ready-builder.ts, outbox.ts: the output, and how it is collected.
+// - hard-state.ts: the term and vote, and their durability.
+// - raft-log.ts: the log, as the index, term and size of each entry.
+// - candidate.ts, election.ts: the election timer and vote counting.
+// - leader.ts, replication.ts: commit, reads and messages to followers.
+// - progress.ts, progress-tracker.ts: the leader's view of each follower.
+// - follower.ts, follower-term.ts, snapshot-install.ts: handling the leader's messages.
+// - read-only.ts: ReadIndex rounds.
+// - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.
+// - configuration.ts, configuration-history.ts, conf-change.ts: membership and joint consensus.
+// - validate.ts: detection of messages that violate the protocol.
 
 export type { InitialState, RaftConfig } from './config.js';
 export { Configuration, type Members } from './configuration.js';

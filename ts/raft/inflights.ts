@@ -1,16 +1,15 @@
 import { invariant } from './invariant.js';
 
 /**
- * The appends on their way to one follower, oldest first, bounded in messages and in bytes.
+ * The unacknowledged appends to one follower, oldest first, limited by message count and by bytes.
  *
- * Full does not mean that nothing fits: the message that passes `bytesMax` is the last one admitted, so an entry larger
- * than the window can still be sent.
+ * The message that crosses `bytesMax` is still admitted, so an entry larger than the window can be sent.
  */
 export class Inflights {
   readonly #messagesMax: number;
   readonly #bytesMax: number;
-  #lasts = new Float64Array(8); // ring: last index of each message
-  #sizes = new Float64Array(8); // ring: its bytes
+  #lasts = new Float64Array(8); // Ring buffer: the last entry index of each message.
+  #sizes = new Float64Array(8); // Ring buffer: the log bytes of each message.
   #head = 0;
   #count = 0;
   #bytes = 0;
@@ -32,9 +31,9 @@ export class Inflights {
     return this.#count >= this.#messagesMax || this.#bytes >= this.#bytesMax;
   }
 
-  /** A message that ends with entry `last` has left. */
+  /** Records a sent append whose last entry has index `last`. */
   add(last: number, bytes: number): void {
-    invariant(!this.full, 'nothing is sent into a full window: messages, bytes', this.#count, this.#bytes);
+    invariant(!this.full, 'the in-flight window must not be full when sending: messages, bytes', this.#count, this.#bytes);
     if (this.#count === this.#lasts.length) this.#grow();
     const slot = (this.#head + this.#count) % this.#lasts.length;
     this.#lasts[slot] = last;
@@ -43,7 +42,7 @@ export class Inflights {
     this.#bytes += bytes;
   }
 
-  /** Everything up to `index` has arrived. */
+  /** Removes the appends that an acknowledgement of `index` covers. */
   free(index: number): void {
     while (this.#count > 0 && (this.#lasts[this.#head] as number) <= index) {
       this.#bytes -= this.#sizes[this.#head] as number;

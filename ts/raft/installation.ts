@@ -1,19 +1,20 @@
 import { invariant } from './invariant.js';
 import type { SnapshotPoint } from './ready.js';
 
-// SAFETY: a state that is being replaced from outside, while messages go on arriving.
-// Claim:   whatever a crash leaves, old state or new, no promise is broken and nothing committed here is lost.
-// Why:     until `end`, log and marks stay as they are: votes are judged by the old log, and acknowledgements name what
-//          the old log holds, as if the snapshot had not come yet. Nobody has counted it here, so that is always true.
-//          Every acknowledgement of this term lies below the snapshot (Following.onSnapshot), hence within it; one of an
-//          earlier term above it is of an entry that can no longer be committed. The snapshot itself is committed
-//          whatever becomes of the leader that sent it, so a new term does not stop it.
-// And:     what would need the log to hold still does not happen: appends count as heartbeats, nothing more is handed out
-//          to be applied, and this replica does not campaign (else it could lead with a log that is being dropped).
-// Rests:   handed out only when our term is durable: a log that ends in a term above the one on disk would be the work of a
-//          term never entered, after a crash.
-// Checked: transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts after every step.
-/** The snapshot that this replica is replacing its log and state machine by, if it is. */
+// SAFETY: messages keep arriving while a snapshot replaces the log and the state machine.
+// Claim:   whether a crash leaves the old state or the new one, no vote or acknowledgement becomes false and no
+//          committed entry is lost.
+// Why:     the log is unchanged until `finish`, so votes and acknowledgements are based on the old log, as if the
+//          snapshot had not arrived. That is valid because the leader has not yet counted the snapshot for this
+//          replica. The snapshot covers every acknowledgement of this term (`FollowerTermState.onSnapshot`), and an
+//          entry above it that was acknowledged in an earlier term can no longer be committed. The snapshot contains
+//          only committed entries, so a new term does not cancel the installation.
+// Assumes: during the installation, appends are treated as heartbeats, no entries are emitted to be applied, and the
+//          replica does not campaign, because it could win with a log that is being dropped. The installation is
+//          emitted only once the term is durable; otherwise a crash could leave a log whose last term exceeds the term
+//          on disk.
+// Tested:  transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts, after every step.
+/** Tracks the snapshot that a follower is installing, if any. */
 export class Installation {
   #point: SnapshotPoint | null = null;
   #handed = false;
@@ -22,29 +23,29 @@ export class Installation {
     return this.#point !== null;
   }
 
-  /** Is there something for the host to do? */
+  /** Returns whether the next Ready should request the installation. */
   isDue(termDurable: boolean): boolean {
     return this.#point !== null && !this.#handed && termDurable;
   }
 
   begin(index: number, term: number): void {
-    invariant(this.#point === null, 'one installation at a time: index', index);
+    invariant(this.#point === null, 'at most one snapshot installation at a time: index', index);
     this.#point = Object.freeze({ index, term });
     this.#handed = false;
   }
 
-  /** What to hand out now, once. */
+  /** Returns the snapshot to install the first time that it is pending, and null otherwise. */
   take(termDurable: boolean): SnapshotPoint | null {
     if (!this.isDue(termDurable)) return null;
     this.#handed = true;
     return this.#point;
   }
 
-  /** The host is done with it, or has given it up. */
+  /** Ends the installation, whether it succeeded or failed, and returns its snapshot. */
   end(index: number): SnapshotPoint {
     const point = this.#point;
-    invariant(point !== null && this.#handed, 'what is reported was asked for: index', index);
-    invariant(point.index === index, 'the snapshot that was asked for: index, asked', index, point.index);
+    invariant(point !== null && this.#handed, 'a finished installation must have been requested: index', index);
+    invariant(point.index === index, 'the finished snapshot must be the requested one: finished, requested', index, point.index);
     this.#point = null;
     return point;
   }

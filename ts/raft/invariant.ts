@@ -1,15 +1,18 @@
-/** Thrown when this replica, or a peer, has done what the protocol rules out. The host stops the replica: halt, not lie. */
+/**
+ * Thrown when this replica or a peer has violated the protocol. The replica is stopped, because continuing could
+ * produce wrong results.
+ */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
 }
 
 /**
- * Refuses to go on when `holds` is false.
+ * Asserts that `condition` is true.
  *
- * The numbers are passed one by one, so that a claim that holds costs a comparison and no allocation.
+ * The values are separate parameters, so that a passing assertion allocates nothing.
  *
- * @param claim - what should be true, naming the numbers in their order
- * @throws InvariantError with the claim and its numbers
+ * @param claim - The expected condition, followed by the names of the values in order.
+ * @throws {@link InvariantError} with the claim and the values.
  */
 export function invariant(holds: boolean, claim: string, a?: number, b?: number, c?: number): asserts holds {
   if (!holds) fail(claim, a, b, c);
@@ -17,10 +20,10 @@ export function invariant(holds: boolean, claim: string, a?: number, b?: number,
 
 function fail(claim: string, ...numbers: (number | undefined)[]): never {
   const told = numbers.filter((n) => n !== undefined).join(', ');
-  throw new InvariantError(told === '' ? `broken: ${claim}` : `broken: ${claim} (${told})`);
+  throw new InvariantError(told === '' ? `invariant violated: ${claim}` : `invariant violated: ${claim} (${told})`);
 }
 
-/** For the `default` of a switch: a case that is forgotten does not compile. */
+/** Exhaustiveness check for the `default` branch of a switch: a missing case fails to compile. */
 export function unreachable(value: never): never {
-  throw new InvariantError(`broken: no such case (${JSON.stringify(value)})`);
+  throw new InvariantError(`invariant violated: unhandled case (${JSON.stringify(value)})`);
 }

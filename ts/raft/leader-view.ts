@@ -8,11 +8,11 @@ import type { ProgressStatus } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 import type { Proposed, SnapshotPoint } from './ready.js';
 
-/** What a host asks the leader of a group. Everybody else knows nothing of it. */
+/** The leader operations of `RaftNode`. On a replica that is not the leader, they have no effect. */
 export abstract class LeaderView extends LogMarks {
-  /** While this replica leads. */
+  /** Null unless this replica is the leader. */
   protected leadership: Leadership | null = null;
-  /** The last term that this replica led and had somebody else end; 0: none. */
+  /** The last term that this replica ended with a leadership transfer. Zero if there is none. */
   protected handedOver = 0;
   #heir: ReplicaId = 0;
 
@@ -27,37 +27,46 @@ export abstract class LeaderView extends LogMarks {
 
   abstract get term(): number;
 
-  /** One entry of `bytes`, record header included. The caller seals it with (index, `term`) before it takes the Ready. */
+  /**
+   * Appends an entry of `bytes`, including the record header. The caller must write the returned index and the current
+   * term into the record before it takes the next Ready.
+   */
   propose(bytes: number): Proposed {
     return this.leadership?.propose(bytes) ?? { refused: 'not-leader' };
   }
 
-  /** Did the last Ready leave out a follower that lacks something? See `RaftConfig.isThrifty`. */
+  /** Whether the last Ready deferred messages to some follower. See `RaftConfig.isThrifty`. */
   get withholds(): boolean {
     return this.leadership?.withholds ?? false;
   }
 
-  /** The next Ready leaves nobody out. */
+  /** Makes the next Ready include all deferred messages. */
   release(): void {
     this.leadership?.release();
   }
 
-  /** All members, ascending by id; empty when another one leads. Allocates: for status and metrics. */
+  /**
+   * Returns the progress of all members in order of id, or an empty list on a non-leader. This allocates, and is meant
+   * for status and metrics.
+   */
   progress(): readonly ProgressStatus[] {
     return this.leadership?.status() ?? NOBODY;
   }
 
-  /** Who is to lead instead; 0: nobody else. While there is one, the host takes no new requests: they wait for the outcome. */
+  /**
+   * The target of the leadership transfer in progress, or zero if there is none. The caller holds new requests until
+   * the transfer ends.
+   */
   get successor(): ReplicaId {
     return this.leadership?.successor ?? 0;
   }
 
-  /** Did this replica lead the term before this one, and ask for the election that ended it? */
+  /** Whether this replica led the previous term and ended it with a leadership transfer. */
   get hasHandedOver(): boolean {
     return this.handedOver !== 0 && this.handedOver === this.term - 1;
   }
 
-  /** Whom it asked to stand for that election; 0: nobody. */
+  /** The replica that was sent `timeoutNow` when this replica last stopped leading. Zero if there was no transfer. */
   get heir(): ReplicaId {
     return this.#heir;
   }
@@ -67,91 +76,107 @@ export abstract class LeaderView extends LogMarks {
     if (hasCalled) this.handedOver = term;
   }
 
-  /** It leads, and an entry or a read waits for followers. */
+  /** Whether this replica is the leader and has an entry or a read that is waiting for a quorum. */
   get awaitsQuorum(): boolean {
     return this.leadership?.awaitsQuorum ?? false;
   }
 
-  /** Has the fittest follower lead instead, as this replica is going to leave. False: there is none, or it does not lead. */
+  /**
+   * Starts a leadership transfer to the healthiest caught-up follower, ignoring the retry backoff. Used when this
+   * replica is about to leave. Returns false if it is not the leader or no follower is eligible.
+   */
   handOver(): boolean {
     return this.leadership?.handOver('full', this.candidacy.health, true) ?? false;
   }
 
-  /** Would `handOverTo` begin now? */
+  /** Returns whether `transferLeadershipTo(id)` would start a transfer now. */
   mayHandOverTo(id: ReplicaId): boolean {
     return this.successor === 0 && (this.leadership?.heir('full', false, id) ?? 0) !== 0;
   }
 
-  /** Has this follower lead instead. False: it cannot now, or the last attempt was just given up. */
+  /**
+   * Starts a leadership transfer to `id`, unless one is in progress. Returns false if this replica is not the leader,
+   * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
+   */
   handOverTo(id: ReplicaId): boolean {
     return this.leadership?.handOver('full', this.candidacy.health, false, id) ?? false;
   }
 
-  /** Who belongs to the group, as the last such record of this log says. It may not be committed. */
+  /** The latest configuration in the log, which may be uncommitted. */
   get conf(): Configuration {
     return this.log.confs.current;
   }
 
-  /** Is the record of `conf` committed? */
   get confIsCommitted(): boolean {
     return this.log.confs.index <= this.log.commit;
   }
 
   /**
-   * The record that a change to `wanted` begins with, or why it cannot begin now. Whoever was no voter must be a learner first, and
-   * hold what the leader has.
+   * Returns the first configuration of a change to `target`, or the reason why the change cannot start now. A new voter
+   * must already be a caught-up learner.
    */
   beginChange(wanted: Members): Configuration | ChangeRefusal | 'not-leader' {
     return this.leadership?.beginChange(wanted) ?? 'not-leader';
   }
 
-  /** The record that ends a change, when it is due: the host proposes it at once. */
+  /**
+   * Returns the configuration that leaves the joint one, once that is committed, and null otherwise. The caller must
+   * propose it immediately.
+   */
   endChange(): Configuration | null {
     return this.leadership?.endChange() ?? null;
   }
 
-  /** An entry of so many bytes that holds `conf`, as `beginChange` or `endChange` has just given it. */
+  /**
+   * Appends a configuration entry of `bytes`. `conf` must be the result of a call to `beginConfChange` or
+   * `endConfChange` just before.
+   */
   proposeConf(bytes: number, conf: Configuration): Proposed {
     if (this.leadership === null || this.leadership.hasCalled) return { refused: 'not-leader' };
     return { index: this.leadership.proposeConf(bytes, conf) };
   }
 
-  /** Replicas whose disks are full, if that keeps new entries from being written. */
+  /** The voters whose disks are full, if they block writes. Otherwise empty. */
   get roomless(): readonly ReplicaId[] {
     return this.leadership?.roomless(this.candidacy.health) ?? NOBODY;
   }
 
-  /** How fit a member is, as it has said last. */
+  /** Returns the health that a follower last reported. */
   healthOf(id: ReplicaId): Health {
     return this.leadership?.healthOf(id) ?? 'well';
   }
 
-  /** Does this member hold what the leader has, but for a little? */
+  /** Returns whether a follower is reachable and close to the end of the leader's log. */
   keepsUp(id: ReplicaId): boolean {
     return this.leadership?.keepsUp(id) ?? false;
   }
 
-  /** Has `id` acknowledged everything up to `index`? */
+  /** Returns whether a follower has acknowledged all entries up to `index`. */
   isHeldBy(id: ReplicaId, index: number): boolean {
     return this.leadership?.isHeldBy(id, index) ?? false;
   }
 
-  /** Does the log no longer reach what `id` needs next? */
+  /** Returns whether the next entry that a follower needs has been compacted. */
   wantsSnapshot(id: ReplicaId): boolean {
     return this.leadership?.wantsSnapshot(id) ?? false;
   }
 
-  /** The host of `id` holds this snapshot, whole: its core is told. False: that would not help it, or no longer. */
+  /**
+   * Sends a snapshot message to `id`, whose node has already received the complete snapshot file. Returns false if the
+   * follower no longer needs a snapshot, or if the log has been compacted past this one.
+   */
   offerSnapshot(id: ReplicaId, point: SnapshotPoint): boolean {
     return this.leadership?.offerSnapshot(id, point) ?? false;
   }
 
-  /** Nothing came of the snapshot for `id`. If it still needs one, a later Ready says so again. */
+  /**
+   * Reports that sending a snapshot to `id` failed. If the follower still needs one, a later Ready requests it again.
+   */
   snapshotFailed(id: ReplicaId): void {
     this.leadership?.snapshotFailed(id);
   }
 
-  /** Its own. */
+  /** This replica's own disk health. */
   get health(): Health {
     return this.candidacy.health;
   }

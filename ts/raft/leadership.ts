@@ -17,11 +17,10 @@ import { Transfer } from './transfer.js';
 export const NOBODY: readonly never[] = Object.freeze([]);
 
 /**
- * A replica's leadership of one term: what each follower has, what it should be told next, what is committed.
+ * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
  *
- * Nothing is sent while an input is handled. Inputs change what followers lack; `tell`, called once when a Ready is made,
- * sends each of them what it lacks then. So all proposals of a turn share an append, and every message carries the newest
- * commit index and read round.
+ * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
+ * of a turn therefore share an append, and every message carries the latest commit index and read round.
  */
 export class Leadership {
   readonly term: number;
@@ -35,16 +34,18 @@ export class Leadership {
   readonly #telling: Telling;
   readonly #thrift: Thrift;
   #truncatable: number;
-  #lacking: ReplicaId[] = []; // followers that newly need a snapshot
-  #news = true; // may somebody lack something?
+  #lacking: ReplicaId[] = []; // Followers to list in the next `Ready.needSnapshot`.
+  #news = true;
   #heartbeatElapsed = 0;
-  #confsPending: boolean; // the last configuration of the log is not committed
+  #confsPending: boolean; // True while the latest configuration is uncommitted.
 
-  /** The log must not yet hold an entry of `term`. */
+  /** The log must not yet contain an entry of `term`. */
   constructor(config: RaftConfig, log: RaftLog, reads: ReadOnly, term: number, truncatable: number) {
-    invariant(log.lastTerm < term, 'a leader starts without entries of its term', log.lastTerm, term);
-    // SAFETY: a restart may remember newer members than its commit index does. Their record is committed, so a leader holds it (§5.4.3).
-    // It must count it: no snapshot from before it is sent, and a majority may need one. Checked: test/raft/rules.test.ts
+    invariant(log.lastTerm < term, 'a new leader must have no entries of its term: last term, term', log.lastTerm, term);
+    // SAFETY: after a restart, the oldest known configuration may be ahead of the recovered commit index. Its entry is
+    // committed, so every leader has it (Raft paper, §5.4.3). The commit index must advance to it now: snapshots from
+    // before that entry are never sent, and the leader may need to send a snapshot to reach a quorum.
+    // Tested:  test/raft/rules.test.ts
     if (log.confs.settled <= log.last) log.commitTo(log.confs.settled);
     this.term = term;
     this.#config = config;
@@ -60,59 +61,67 @@ export class Leadership {
     this.#transfer = new Transfer(config.electionTicks);
   }
 
-  /** Might `tell` have something to say? */
+  /** Whether `sendMessages` may have something to send. */
   get news(): boolean {
     return this.#news;
   }
 
-  /** Has `tell` left somebody out? */
+  /** Whether the last call to `sendMessages` deferred some follower. */
   get withholds(): boolean {
     return this.#thrift.withholds;
   }
 
-  /** The next `tell` leaves nobody out. */
+  /** Makes the next call to `sendMessages` include all deferred followers. */
   release(): void {
     this.#thrift.release();
     this.#news = true;
   }
 
-  /** Up to here, no member that the log is kept for needs it from anybody else. Never goes back. */
+  /**
+   * The index up to which followers may compact their logs, because every member for which the log is retained has
+   * those entries. Never decreases.
+   */
   get truncatable(): number {
     return this.#truncatable;
   }
 
-  /** Up to here, no member that the log is kept for needs it from us. May go back: a member that had none may need it now. */
+  /**
+   * The index up to which the leader may compact its own log. It decreases when a follower that was excluded from
+   * retention needs the log again.
+   */
   get compactable(): number {
     return Math.min(this.#truncatable, this.#followers.leastMatch());
   }
 
-  /** Is an entry of this term committed, so that the commit index is known to cover all that earlier leaders committed? */
+  /**
+   * Whether an entry of this term is committed. Only then is the commit index known to cover all entries that earlier
+   * leaders committed.
+   */
   get commitIsCurrent(): boolean {
     return this.#log.termAt(this.#log.commit) === this.term;
   }
 
-  /** Has a successor been asked to stand? */
+  /** Whether `timeoutNow` has been sent for the leadership transfer in progress. */
   get hasCalled(): boolean {
     return this.#transfer.called;
   }
 
-  /** Does this member hold what the leader has, but for a little? */
+  /** Returns whether a follower is reachable and close to the end of the log. */
   keepsUp(id: ReplicaId): boolean {
     return keepsUp(this.#followers.get(id), this.#pace);
   }
 
-  /** Who is to lead instead; 0: nobody else. */
+  /** The target of the leadership transfer in progress, or zero if there is none. */
   get successor(): ReplicaId {
     return this.#transfer.to;
   }
 
   /**
-   * Has somebody else lead, if one keeps up who is no less fit than `worst`. False: there is none, or the last attempt was just
-   * given up.
+   * Starts a leadership transfer to a caught-up follower, unless one is in progress. Returns false if no follower is
+   * eligible, or if the backoff after a failed transfer has not elapsed.
    *
-   * @param health - our own
-   * @param now - whenever the last attempt was
-   * @param only - to nobody else than this one; 0: to the fittest
+   * @param minHealth - The worst health that the transferee may have.
+   * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
    */
   handOver(worst: Health, health: Health, now = false, only: ReplicaId = 0): boolean {
     if (this.#transfer.to !== 0) return true;
@@ -123,7 +132,7 @@ export class Leadership {
     return true;
   }
 
-  /** Whom `handOver` would choose; 0: nobody. */
+  /** Returns the follower that `transferLeadership` would choose, or zero if there is none. */
   heir(worst: Health, now: boolean, only: ReplicaId): ReplicaId {
     if (!now && !this.#transfer.rested) return 0;
     const { voters } = this.#log.confs.current;
@@ -136,7 +145,7 @@ export class Leadership {
     return this.#transfer.choose(this.#followers, worst, mayTakeOver);
   }
 
-  /** Electors whose disks are full, if that keeps entries from being written. */
+  /** Returns the voters whose disks are full, if they block writes. Otherwise returns an empty list. */
   roomless(health: Health): readonly ReplicaId[] {
     return this.#followers.roomless(health);
   }
@@ -156,19 +165,19 @@ export class Leadership {
     return { index };
   }
 
-  /** The record that a change to `wanted` begins with, or why it cannot begin now. */
+  /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
   beginChange(wanted: Members): Configuration | ChangeRefusal {
     const { commitIsCurrent } = this;
     const view = { id: this.#config.id, log: this.#log, followers: this.#followers, pace: this.#pace, commitIsCurrent };
     return beginChange(view, wanted);
   }
 
-  /** The record that ends a change, when it is due. */
+  /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
   endChange(): Configuration | null {
     return this.commitIsCurrent ? endChange(this.#log) : null;
   }
 
-  /** An entry that holds a configuration, which is in force from now on. */
+  /** Appends a configuration entry, which takes effect immediately. Returns its index. */
   proposeConf(bytes: number, conf: Configuration): number {
     const index = this.#log.append(this.term, bytes, conf);
     this.#confsPending = true;
@@ -177,39 +186,39 @@ export class Leadership {
     return index;
   }
 
-  /** Has it led the group to a configuration without itself? */
+  /** Whether the latest configuration is committed and does not have this leader as a voter. */
   get hasLeft(): boolean {
     return hasLeft(this.#log, this.#config.id);
   }
 
-  /** The log grew, here or on our disk, or was compacted. */
+  /** Called after entries were appended, became durable or were compacted. */
   logChanged(): void {
     this.#news = true;
     this.#advance();
   }
 
-  /** An entry or a read waits for followers. */
+  /** Whether an entry or a read is waiting for a quorum. */
   get awaitsQuorum(): boolean {
     return this.#log.commit < this.#log.last || this.#reads.isOpen;
   }
 
-  /** A read waits for a round. */
+  /** Called when a read is waiting for the next ReadIndex round. */
   readAsked(): void {
     this.#news = true;
   }
 
-  /** What in this answer cannot be true; '': nothing. */
+  /** Returns a description of how the reply violates the protocol, or '' if it does not. */
   objection({ session, index, round, from }: AppendReply | HeartbeatReply): string {
     const { sessions } = this.#followers;
-    if (session > sessions) return `session ${session}, the last one begun is ${sessions}`;
-    if (this.#followers.get(from)?.session !== session) return ''; // nobody listens to it
-    if (round > this.#reads.round) return `read round ${round}, the last one asked is ${this.#reads.round}`;
-    return index > this.#log.last ? `index ${index}, the last one sent is ${this.#log.last}` : '';
+    if (session > sessions) return `the reply has session ${session}, but the latest session is ${sessions}`;
+    if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores it.
+    if (round > this.#reads.round) return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
+    return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : '';
   }
 
   onReply(m: AppendReply | HeartbeatReply): void {
     const follower = this.#followers.get(m.from);
-    if (follower === undefined || follower.session !== m.session) return; // a stranger, or an earlier relation
+    if (follower === undefined || follower.session !== m.session) return; // A non-member, or a stale session.
     this.#news = true;
     follower.heard();
     this.#followers.heardHealth(follower, m.health);
@@ -228,21 +237,24 @@ export class Leadership {
     }
   }
 
-  /** Has this follower acknowledged everything up to `index`? */
+  /** Returns whether a follower has acknowledged all entries up to `index`. */
   isHeldBy(id: ReplicaId, index: number): boolean {
     return (this.#followers.get(id)?.match ?? 0) >= index;
   }
 
-  /** Does the log no longer help this follower? */
+  /** Returns whether the next entry that a follower needs has been compacted. */
   wantsSnapshot(id: ReplicaId): boolean {
     return this.#followers.get(id)?.state === 'snapshot';
   }
 
-  /** The follower's host holds this snapshot. False: that does not help it, or no longer. */
+  /**
+   * Queues a snapshot message for a follower whose node has received the snapshot file. Returns false if the follower
+   * no longer needs a snapshot, or if the log has been compacted past this one.
+   */
   offerSnapshot(id: ReplicaId, point: SnapshotPoint): boolean {
     const follower = this.#followers.get(id);
     if (follower?.state !== 'snapshot' || point.index < this.#log.compacted) return false;
-    invariant(point.index <= this.#log.commit, 'a snapshot is of what is committed', point.index, this.#log.commit);
+    invariant(point.index <= this.#log.commit, 'a snapshot must contain only committed entries: index, commit', point.index, this.#log.commit);
     follower.offer(point);
     this.#news = true;
     return true;
@@ -253,7 +265,7 @@ export class Leadership {
     if (follower?.state === 'snapshot') follower.snapshotFailed();
   }
 
-  /** Followers that newly need a snapshot. */
+  /** Returns the followers that have come to need a snapshot since the last call. */
   takeLacking(): readonly ReplicaId[] {
     if (this.#lacking.length === 0) return NOBODY;
     const lacking = this.#lacking;
@@ -261,7 +273,7 @@ export class Leadership {
     return lacking;
   }
 
-  /** The transport lost the connection, and with it whatever was on its way. */
+  /** Called when the connection to `id` breaks. All messages in flight are presumed lost. */
   onUnreachable(id: ReplicaId): void {
     const follower = this.#followers.get(id);
     if (follower?.state === 'replicate') follower.probe();
@@ -270,12 +282,12 @@ export class Leadership {
     this.#news = true;
   }
 
-  // SAFETY: a follower whose disk has lost part of what it has acknowledged.
-  // Claim:   no acknowledgement of bytes that are gone is ever counted again, nor waited for.
-  // Why:     its progress begins anew, as that of a follower of whom nothing is known, with a session of its own: answers to
-  //          what was sent before carry an older one.
-  // Rests:   the host reports it before it sends that follower anything more (Repair).
-  // Checked: transcripts/follower-forgot.txt.
+  // SAFETY: a follower can lose entries that it has acknowledged, through disk corruption.
+  // Claim:   the leader never again counts or waits for an acknowledgement of the lost entries.
+  // Why:     the follower's progress is reset, and gets a new session. Replies to earlier messages carry an older
+  //          session and are ignored.
+  // Assumes: the multi-Raft layer calls this before it sends that follower any further message (see log repair).
+  // Tested:  transcripts/follower-forgot.txt.
   onForgot(id: ReplicaId): void {
     if (this.#followers.get(id) === undefined) return;
     if (id === this.#transfer.to) this.#transfer.giveUp();
@@ -283,7 +295,7 @@ export class Leadership {
     this.#news = true;
   }
 
-  /** False: a whole window has passed without a word from a majority, and somebody else may lead. */
+  /** Advances the leader's timers. Returns false if a check-quorum window ended without responses from a quorum. */
   tick(afterPause: boolean): boolean {
     this.#heartbeatElapsed += 1;
     if (this.#heartbeatElapsed >= this.#config.heartbeatTicks) {
@@ -304,7 +316,7 @@ export class Leadership {
     return verdict === 'won';
   }
 
-  /** Sends every follower what it lacks. */
+  /** Sends each follower its pending entries, commit index and read round, and the transferee its `timeoutNow`. */
   tell(send: (m: Message) => void): void {
     this.#news = false;
     if (this.#reads.asking && this.commitIsCurrent) {
@@ -327,35 +339,39 @@ export class Leadership {
   }
 
   #acknowledged(follower: Progress, index: number): void {
-    invariant(index <= this.#log.last, 'nobody acknowledges what was never sent: index, last', index, this.#log.last);
+    invariant(index <= this.#log.last, 'an acknowledged index must be in the log: index, last', index, this.#log.last);
     const advanced = follower.acknowledge(index);
     if (follower.state === 'snapshot') {
       if (follower.match >= this.#log.compacted) follower.probe();
-      else if (follower.match >= (follower.offered?.index ?? Number.POSITIVE_INFINITY)) follower.lack(); // cut beyond it
+      // The log was compacted past the installed snapshot, so the follower needs a newer one.
+      else if (follower.match >= (follower.offered?.index ?? Number.POSITIVE_INFINITY)) follower.lack();
     }
     if (advanced) this.#advance();
   }
 
-  // SAFETY: reads without log entries (thesis §6.4).
-  // Claim:   when a read is answered with `index`, everything committed before it was asked lies at or below `index`.
-  // Why:     `index` is the commit index when the round began, after the read was asked. It covers all that earlier leaders
-  //          committed, as an entry of our own term is committed; and no later leader can have committed anything before
-  //          a majority repeated the round, as each of them was still in our term when it did so.
-  // Rests:   rounds are never reused; replies count within their term and session; a replica replies in its current
-  //          term, and only once that term is durable (Outbox.promise).
-  // Checked: transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
+  // SAFETY: linearizable reads use ReadIndex instead of log entries (Raft thesis, §6.4).
+  // Claim:   a read's index is at least that of every entry that was committed before the read was requested.
+  // Why:     the read index is the commit index at the start of the round, which is after the request. It covers the
+  //          entries that earlier leaders committed, because an entry of this term is committed. No later leader can
+  //          have committed anything before the round started, because a quorum was still in this term when it echoed
+  //          the round.
+  // Assumes: round numbers are never reused. A reply counts only within its term and session. A follower replies in its
+  //          current term, and only once that term is durable (`Outbox.sendWhenDurable`).
+  // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
   #confirmReads(): void {
     const round = this.#log.confs.current.reached(this.#ackedRoundOf);
     if (this.#reads.confirm(round)) this.#thrift.onConfirmed(round);
   }
 
-  // SAFETY: entries go to followers while our own disk still writes them (Ongaro 2014, §10.2.1), and old terms' entries
-  // are never committed by counting (§5.4.2).
-  // Claim:   a committed entry is durable on a majority, and every later leader holds it.
-  // Why:     everybody, this replica included, counts only with what is on its disk; and the entry at the new commit
-  //          index is of our own term, so whoever lacks it cannot win an election against that majority (§5.4.1).
-  // Rests:   rule 2 for followers' acknowledgements; RaftLog.markDurable for our own.
-  // Checked: transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, CommittedOnQuorum after every step.
+  // SAFETY: the leader sends entries before its own write completes (Raft thesis, §10.2.1), and never commits an entry
+  // of an earlier term by counting replicas (Raft paper, §5.4.2).
+  // Claim:   a committed entry is durable on a quorum, and every later leader has it.
+  // Why:     each voter, including the leader, is counted only up to its durable index. The entry at the new commit
+  //          index is of the current term, so that quorum rejects any candidate that lacks it (Raft paper, §5.4.1).
+  // Assumes: followers acknowledge only durable, matching entries (safety rule 2), and `RaftLog.markDurable` ignores
+  //          stale notifications for the leader's own log.
+  // Tested:  transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, which checks CommittedOnQuorum after every
+  //          step.
   #advance(): void {
     const log = this.#log;
     const index = this.#log.confs.current.reached(this.#matchOf);

@@ -1,6 +1,6 @@
 import type { RaftLog } from './raft-log.js';
 
-/** What a node tells of its log. */
+/** The read-only log accessors of `RaftNode`. */
 export class LogMarks {
   readonly #log: RaftLog;
 
@@ -12,7 +12,7 @@ export class LogMarks {
     return this.#log.commit;
   }
 
-  /** The first entry still in the log, or the next one to come. */
+  /** The index of the first entry in the log, or of the next entry if the log is empty. */
   get firstIndex(): number {
     return this.#log.compacted + 1;
   }
@@ -21,27 +21,30 @@ export class LogMarks {
     return this.#log.last;
   }
 
-  /** The last entry on our own disk. */
+  /** The index of the last entry that is durable locally. */
   get durableIndex(): number {
     return this.#log.durable;
   }
 
-  /** Changes whenever entries were replaced: what was true of (index, term) in an earlier epoch must be checked again. */
+  /**
+   * The log epoch, which increases whenever entries are replaced. An index and term that were read in an earlier epoch
+   * must be checked again.
+   */
   get epoch(): number {
     return this.#log.epoch;
   }
 
-  /** Record bytes of all entries in the log. */
+  /** The total record size of all entries in the log. */
   get logBytes(): number {
     return this.#log.bytesBetween(this.#log.compacted, this.#log.last);
   }
 
-  /** The first index behind which the log takes at most `bytes`. */
+  /** Returns the lowest index such that the entries after it total at most `bytes`. */
   startOfLast(bytes: number): number {
     return this.#log.startOfLast(bytes);
   }
 
-  /** Term of an entry in the log, or of the last one compacted; 0 if it is neither. */
+  /** Returns the term of an entry in the log or of the last compacted entry, and zero for any other index. */
   termAt(index: number): number {
     return this.#log.knows(index) ? this.#log.termAt(index) : 0;
   }

@@ -1,40 +1,42 @@
-// What replicas of one group say to each other, and what the core hands to its host.
+// The messages that the replicas of a group exchange, and the types that they contain.
 
-/** A replica's id within its cluster, 1 to 2^32 - 1. 0 stands for nobody. */
+/** A replica's id within its cluster, from 1 to 2^32 - 1. Zero means no replica. */
 export type ReplicaId = number;
 
-/** Promises that outlive a crash: the latest term seen, and the vote given in it. `commit` is a hint, not a promise. */
+/** The state that must survive a crash: the current term and the vote cast in it. `commit` is only a lower bound. */
 export interface HardState {
   readonly term: number;
   readonly vote: ReplicaId;
   readonly commit: number;
 }
 
-/** Who belongs to a group, as a record of its log says. Ids are those of replicas, and are never used again. */
+/** The members of a group, as stored in a configuration entry. Replica ids are never reused. */
 export interface ConfState {
   readonly voters: readonly ReplicaId[];
-  /** The voters of the configuration before, while the group passes from one to the other; else empty. */
+  /** The previous voters in a joint configuration. Otherwise empty. */
   readonly outgoing: readonly ReplicaId[];
-  /** They get the log, and decide nothing. */
+  /** Members that receive the log but do not vote. */
   readonly learners: readonly ReplicaId[];
 }
 
-/** A log entry as the core knows it: its place and its size on disk, never its bytes. */
+/** The metadata of a log entry. `bytes` is its record size; the Raft core never sees the payload. */
 export interface Entry {
   readonly index: number;
   readonly term: number;
   readonly bytes: number;
-  /** Of a record that changes who belongs to the group. */
+  /** Set only for a configuration entry. */
   readonly conf?: ConfState | undefined;
 }
 
 /**
- * How fit a replica is to lead, best first. It decides who is preferred, never who may: all may be unfit at once.
+ * A replica's disk health, from best to worst. It mainly sets election priority and does not exclude a replica from
+ * leading, because all replicas may be unhealthy at once. Only a stalled replica does not campaign.
  *
- * - well
- * - doubtful: its disk was full, or stalled, not long ago
- * - full: its disk has no room for new entries
- * - stalled: its disk does not answer, so it cannot even win an election; or it must not stand, as it may have forgotten a vote
+ * - 'well': the disk works normally.
+ * - 'doubtful': the disk was recently full or stalled.
+ * - 'full': the disk has no space for new entries.
+ * - 'stalled': writes do not complete, so the replica cannot win an election. Also reported by a replica that must not
+ *   campaign because it may have lost a vote.
  */
 export const HEALTH = ['well', 'doubtful', 'full', 'stalled'] as const;
 export type Health = (typeof HEALTH)[number];
@@ -42,16 +44,16 @@ export type Health = (typeof HEALTH)[number];
 interface Envelope {
   readonly from: ReplicaId;
   readonly to: ReplicaId;
-  /** The sender's term; in preVote and a granted preVoteReply, the term that the candidate would have. */
+  /** The sender's term. In a preVote or a granted preVoteReply, the term in which the candidate would campaign. */
   readonly term: number;
 }
 
-/** Would you (preVote), do you (vote) elect me? `index` and `logTerm` are of the candidate's last entry. */
+/** A pre-vote or vote request. `index` and `logTerm` identify the candidate's last entry. */
 export interface VoteRequest extends Envelope {
   readonly type: 'preVote' | 'vote';
   readonly index: number;
   readonly logTerm: number;
-  /** The leader itself asked for this election, so nobody ignores the request for the leader's sake. */
+  /** True if a leadership transfer caused this election. Voters then respond even though the leader is alive. */
   readonly handedOver: boolean;
 }
 
@@ -60,23 +62,34 @@ export interface VoteReply extends Envelope {
   readonly granted: boolean;
 }
 
-/** What a leader says in every message. */
+/** The fields that every append, heartbeat and snapshot message carries. */
 interface LeaderEnvelope extends Envelope {
-  /** Names the leader's current relation to this follower; replies repeat it, and others are ignored. */
+  /**
+   * The replication session, which changes whenever the leader resets this follower's progress. Replies echo it, and
+   * the leader ignores replies from other sessions. It is unrelated to client sessions.
+   */
   readonly session: number;
   readonly commit: number;
-  /** No member needs the log up to here from anybody else. */
+  /** The index up to which the follower may compact its log, because no member needs those entries from it. */
   readonly truncatable: number;
-  /** The newest read round: a reply that repeats it confirms the leader for every read asked before it was sent. */
+  /**
+   * The latest ReadIndex round. A reply that echoes it confirms leadership for the reads of this and earlier rounds.
+   */
   readonly round: number;
 }
 
-/** Entries `index + 1` to `last`, which follow the entry (`index`, `logTerm`). `last` = `index`: a probe. */
+/**
+ * AppendEntries for the range (index, last]. `index` and `logTerm` identify the preceding entry. If `last` equals
+ * `index`, the message is an empty probe.
+ */
 export interface Append extends LeaderEnvelope {
   readonly type: 'append';
   readonly index: number;
   readonly logTerm: number;
-  /** What the follower steps; the sending side leaves the bytes to the host, which reads [index + 1, last] of the log. */
+  /**
+   * Filled in only on the receiving side. The leader's core leaves it empty, and the multi-Raft layer reads the range
+   * from the log when it sends the message.
+   */
   readonly entries: readonly Entry[];
   readonly last: number;
 }
@@ -86,8 +99,8 @@ export interface Heartbeat extends LeaderEnvelope {
 }
 
 /**
- * The state after the entry (`index`, `logTerm`), which is committed, lies with you. The bytes travel beside the core: the
- * follower's host steps this when it holds all of them, verified.
+ * Announces a snapshot that ends with the committed entry (`index`, `logTerm`). The snapshot file is transferred
+ * outside the Raft core, and the follower's node steps this message only after it has received and verified the file.
  */
 export interface SnapshotMessage extends LeaderEnvelope {
   readonly type: 'snapshot';
@@ -95,19 +108,20 @@ export interface SnapshotMessage extends LeaderEnvelope {
   readonly logTerm: number;
 }
 
-/** What a leader sends to keep its followers. */
+/** The messages by which a leader replicates its log and maintains its leadership. */
 export type LeaderMessage = Append | Heartbeat | SnapshotMessage;
 
-/** You hold all that I have: stand for election at once, and lead instead of me. */
+/** Instructs a fully caught-up transferee to start an election immediately. */
 export interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow';
 }
 
 /**
- * Answer to an append, a heartbeat or a snapshot.
+ * The reply to an append or a snapshot, or a rejection of any leader message from an earlier term.
  *
- * `appendReply` granted: everything up to `index` matches the leader of this term and is on this disk. Refused: the log does not
- * hold (`index`, term of the append); the best guess for where it matches is (`hintIndex`, `hintTerm`).
+ * If `granted`, all entries up to `index` match the leader's log and are durable on the follower. Otherwise the
+ * follower lacks the append's preceding entry at `index`, and (`hintIndex`, `hintTerm`) is the last entry that may
+ * match.
  */
 export interface AppendReply extends Envelope {
   readonly type: 'appendReply';
@@ -120,7 +134,7 @@ export interface AppendReply extends Envelope {
   readonly health: Health;
 }
 
-/** `index`: durable and matching, as in a granted appendReply (0 when nothing is proven in this term). */
+/** The reply to a heartbeat. As in a granted `AppendReply`, the entries up to `index` are durable and match. */
 export interface HeartbeatReply extends Envelope {
   readonly type: 'heartbeatReply';
   readonly session: number;

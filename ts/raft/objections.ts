@@ -1,27 +1,32 @@
 import type { Append, LeaderMessage } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 
-/** A log behind which there is always room for more: a million entries a second for 35 years. */
+/** The highest plausible log index. Reaching it would take 35 years at a million entries per second. */
 const INDEX_MAX = 2 ** 50;
 
-// SAFETY: messages that no replica sends that keeps to Raft: of somebody who speaks in a peer's name, or of a peer with a defect.
-// Claim:   none of them reaches an assertion, and so none ends this replica.
-// Why:     what the handlers assert about a message is asked here first, of the same log; and the host steps only what nothing speaks
-//          against. Assertions remain for what this replica has done itself.
-// Rests:   records are in order and of terms that rise, up to the sender's (ts/host/log/inbound.ts).
-// Not:     lies that agree with all that is known here. A majority can be betrayed by whoever may speak as one of its members.
-// Checked: test/raft/objections.test.ts, any message in any state; random.test.ts, where no honest message is objected to.
+// SAFETY: an impostor or a defective peer can send messages that no correct Raft replica would send.
+// Claim:   such a message never triggers an assertion, so it cannot stop this replica.
+// Why:     every condition that the handlers assert about a message is checked first, against the same log, and the
+//          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
+// Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term
+//          (ts/host/log/inbound.ts).
+// Tested:  test/raft/objections.test.ts, with arbitrary messages in arbitrary states; random.test.ts, where no valid
+//          message may be rejected.
+//
+// This is not Byzantine fault tolerance. A false message that is consistent with the local state is accepted, so an
+// attacker who can authenticate as a member can still break Raft's guarantees.
 
 /**
- * What in a leader's message contradicts this log; '': nothing.
+ * Returns a description of how a leader's message contradicts the local log, or '' if it does not.
  *
- * @param proven - up to here the log is known to match this leader
+ * @param matchIndex - The index up to which the log is known to match this leader's.
  */
 export function objectionToLeader(m: LeaderMessage, log: RaftLog, proven: number): string {
   if (m.type === 'heartbeat') return '';
-  if (m.index > INDEX_MAX) return `entry ${m.index}: no log is so long`;
-  if (m.logTerm > m.term) return `entry ${m.index} of term ${m.logTerm}, in term ${m.term}`;
-  // Below `proven` both logs are the same; and above a committed entry no term is lower than its.
+  if (m.index > INDEX_MAX) return `entry index ${m.index} exceeds the limit of 2^50`;
+  if (m.logTerm > m.term) return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
+  // Up to `matchIndex`, both logs must be identical. After the commit index, no entry may have a lower term than the
+  // last committed entry.
   const known = m.index <= proven && log.knows(m.index) ? log.termAt(m.index) : m.logTerm;
   if (known !== m.logTerm) return contradiction(m.index, m.logTerm, known);
   const committed = log.termAt(log.commit);
@@ -30,7 +35,7 @@ export function objectionToLeader(m: LeaderMessage, log: RaftLog, proven: number
 }
 
 function objectionToEntries({ index, entries }: Append, log: RaftLog, proven: number): string {
-  if (index >= proven) return ''; // as always, but for what is sent again
+  if (index >= proven) return ''; // The usual case: only resent entries overlap the matched prefix.
   for (const entry of entries) {
     if (entry.index > proven) break;
     if (!log.knows(entry.index)) continue;
@@ -41,5 +46,5 @@ function objectionToEntries({ index, entries }: Append, log: RaftLog, proven: nu
 }
 
 function contradiction(index: number, theirs: number, ours: number): string {
-  return `entry ${index} of term ${theirs}, where this log is known to have term ${ours}`;
+  return `entry ${index} has term ${theirs}, which conflicts with term ${ours} in the local log`;
 }

@@ -1,14 +1,14 @@
 import type { Message } from './messages.js';
 
 const NONE: readonly never[] = Object.freeze([]);
-/** Answers that wait for a disk. Who asks again and again meanwhile is not answered more often. */
+/** The maximum number of held messages. Further ones are dropped, so that repeated requests cannot exhaust memory. */
 const PROMISES_MAX = 1_024;
 
 /**
- * Messages formed between two Readys.
+ * The messages that are queued for the next Ready.
  *
- * `promises` are held until the hard state of the term in which they were made is durable; a promise of a term that was
- * left before it was handed out is dropped, and the network is free to drop messages anyway.
+ * A message that depends on the term or vote is held until the hard state is durable. If the term changes before the
+ * message is emitted, it is dropped, which is safe because the network may drop messages too.
  */
 export class Outbox {
   #now: Message[] = [];
@@ -18,11 +18,12 @@ export class Outbox {
     return this.#now.length === 0 && this.#promises.length === 0;
   }
 
-  /** Asserts nothing about terms and votes: true whatever becomes of our disk. */
+  /** Queues a message that remains valid even if the pending hard state is lost in a crash. */
   post(m: Message): void {
     this.#now.push(m);
   }
 
+  /** Queues a message that must not be sent before the current term and vote are durable. */
   promise(m: Message): void {
     if (this.#promises.length < PROMISES_MAX) this.#promises.push(m);
   }
@@ -31,7 +32,7 @@ export class Outbox {
     if (this.#promises.length > 0) this.#promises = [];
   }
 
-  /** Splits what is there by when it may leave. */
+  /** Removes all messages, and splits them into those that can be sent now and those that must wait for the disk. */
   take(hardStateDurable: boolean): { now: readonly Message[]; whenDurable: readonly Message[] } {
     if (hardStateDurable) for (const m of this.#promises) this.#now.push(m);
     const now = this.#now.length === 0 ? NONE : this.#now;

@@ -4,27 +4,27 @@ import type { ReplicaId } from './messages.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
-/** Appends that a follower may lack and still count as one that keeps up. */
+/** The lag, in full-size appends, up to which a follower counts as caught up. */
 const KEEPS_UP_APPENDS = 4;
 
-/** What is sent at once to a follower far behind. */
+/** Returns the maximum size of one append to a rate-limited follower. */
 export function pacedBytesOf(appendBytesMax: number): number {
   return Math.ceil(appendBytesMax / 8);
 }
 
 /**
- * How fast a follower that lacks much is sent it. Its disk, its processor and the network are those that serve clients, so
- * it gains on the end of the log by so many bytes per tick, however long that end grows meanwhile; and it is sent them in
- * small appends, the next when the last is acknowledged, so that nothing waits behind a large one.
+ * Limits the rate at which lagging followers receive entries, because catch-up competes with clients for disk, CPU and
+ * network. A follower may receive the log's recent growth plus a fixed number of bytes per tick, so it catches up under
+ * any write load. Appends are small and sent one at a time, so that other messages do not queue behind them.
  *
- * One bucket for each follower, that leaks with every tick. It may be overfull by one append.
+ * Each follower has a leaky bucket (`Progress.catchUpBytes`) that drains on every tick and may overflow by one append.
  */
 export class Pace {
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
   readonly #followers: Followers;
-  #grown = 0; // the log, since the last tick
-  #grownBefore = 0; // in the tick before that
+  #grown = 0; // Bytes appended to the log since the last tick.
+  #grownBefore = 0; // Bytes appended during the previous tick interval.
 
   constructor(config: RaftConfig, log: RaftLog, followers: Followers) {
     this.#config = config;
@@ -36,7 +36,7 @@ export class Pace {
     this.#grown += bytes;
   }
 
-  /** A tick has passed. True: somebody may be sent what was held back for the last one's sake. */
+  /** Drains the buckets. Returns true if any was non-empty, in which case a throttled append may now be allowed. */
   tick(): boolean {
     this.#grownBefore = this.#grown;
     this.#grown = 0;
@@ -49,22 +49,22 @@ export class Pace {
     return any;
   }
 
-  /** How many bytes the next append to this follower may carry; 0: it has to wait. */
+  /** Returns the maximum size of the next append to the follower, or zero if that append must wait. */
   admits(follower: Progress): number {
     const { appendBytesMax } = this.#config;
     if (!this.#isPaced(follower)) return appendBytesMax;
     const { nudged, inflights, pacedBytes } = follower;
-    // One that finds out whether others got lost may leave.
+    // An append that checks for lost messages is exempt from the limit.
     const mayLeave = nudged || (inflights.count === 0 && pacedBytes < this.#leakOf(follower));
     return mayLeave ? pacedBytesOf(appendBytesMax) : 0;
   }
 
-  /** An append of so many bytes behind `index` leaves. */
+  /** Charges an append that starts after `index` to the follower's bucket, if the follower is lagging. */
   sent(follower: Progress, index: number, bytes: number): void {
     if (this.lacksMuch(follower, index)) follower.pacedBytes += bytes;
   }
 
-  /** Does somebody whose log ends there lack much, rather than what is on its way? */
+  /** Returns whether a log that ends at `index` is further behind than normal in-flight appends would explain. */
   isFarBehind(index: number): boolean {
     const lagMax = KEEPS_UP_APPENDS * this.#config.appendBytesMax;
     return index < this.#log.compacted || this.#log.bytesBetween(index, this.#log.last) > lagMax;
@@ -78,7 +78,11 @@ export class Pace {
     return Math.ceil(this.#config.catchUpBytesPerTick / this.#groupsOf(follower)) + this.#grownBefore;
   }
 
-  /** A little of many groups is much, too. Only what is committed counts for that: who keeps up has been sent all of it. */
+  /**
+   * Returns whether a follower at `index` is lagging. Small lags in many groups add up, so the threshold is also
+   * divided by the number of lagging groups on its node. That stricter test counts only committed entries, all of which
+   * have been sent to a caught-up follower.
+   */
   lacksMuch(follower: Progress, index: number): boolean {
     if (this.isFarBehind(index)) return true;
     if (index >= this.#log.commit) return false;
@@ -88,8 +92,8 @@ export class Pace {
   }
 
   /**
-   * Is the follower sent what it lacks at a pace, a little at a time? When it is far behind; never when its acknowledgements
-   * are waited for: without it, a majority is heard of and keeps up.
+   * Returns whether the rate limit applies: the follower is lagging, and the other reachable, caught-up voters form a
+   * quorum. A follower whose acknowledgements are needed for commit is never limited.
    */
   #isPaced(follower: Progress): boolean {
     if (!this.lacksMuch(follower, follower.next - 1)) return false;

@@ -5,75 +5,85 @@ import type { RaftLog } from './raft-log.js';
 import type { SnapshotPoint } from './ready.js';
 
 /**
- * - probe: where the follower's log matches ours is a guess; one append is on its way at a time
- * - replicate: it matches up to `match`, and appends stream ahead of the acknowledgements
- * - snapshot: the log no longer holds what the follower needs next; it gets heartbeats, and a snapshot from the host
+ * The replication state of a follower.
+ *
+ * - probe: the leader is searching for the last matching entry, with one append in flight at a time.
+ * - replicate: the logs match up to `match`, and appends are pipelined.
+ * - snapshot: the next entry that the follower needs is compacted. It gets only heartbeats until a snapshot arrives.
  */
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
-/** What `RaftNode.progress()` tells about one member, for status and metrics. */
+/** One member's progress as returned by `RaftNode.progress()`, for status and metrics. */
 export interface ProgressStatus {
   readonly id: ReplicaId;
   readonly state: ProgressState;
-  /** Durable there, and equal to our log. */
+  /** The highest index that is known to be durable on the member and to match the leader's log. */
   readonly match: number;
-  /** The next entry to send. */
+  /** The index of the next entry to send. */
   readonly next: number;
-  /** Has been heard of within the current or the last check-quorum window. */
+  /** Whether the member has responded in the current or the previous check-quorum window. */
   readonly active: boolean;
-  /** Further behind than catchUpBytesMax, so that the log is no longer kept for it. */
+  /**
+   * Whether the log is no longer retained for the member: it lags by more than `catchUpBytesMax`, or needs a snapshot.
+   */
   readonly outrun: boolean;
-  /** The last index of the snapshot that its host holds; 0: none. */
+  /** The last index of the snapshot that the member's node has received, or zero if there is none. */
   readonly offered: number;
   readonly inflightMessages: number;
   readonly inflightBytes: number;
 }
 
-/** Of the leader itself. */
+/** Returns the status of the leader itself. */
 export function ownStatus(id: ReplicaId, { durable, last }: RaftLog): ProgressStatus {
   const nothing = { outrun: false, offered: 0, inflightMessages: 0, inflightBytes: 0 };
   return { id, state: 'replicate', match: durable, next: last + 1, active: true, ...nothing };
 }
 
 /**
- * A leader's view of one follower, for one term.
+ * The leader's view of one follower, for one term.
  *
- * Invariant: match < next. While replicating, the entries in (match, next) are on their way.
+ * Invariant: match < next. In the replicate state, the entries in (match, next) are in flight.
  */
 export class Progress {
   readonly id: ReplicaId;
-  /** Never given twice within a term, so that replies to an earlier relation are recognised. */
+  /** The replication session. It is unique within the term, so replies from before a progress reset can be ignored. */
   readonly session: number;
   readonly inflights: Inflights;
-  /** The newest read round that it has been told. */
+  /** The latest read round that was sent to the follower. */
   toldRound = 0;
-  /** The newest read round that it has repeated to us. */
+  /** The latest read round that the follower has echoed. */
   ackedRound = 0;
   heartbeatDue = false;
-  /** The last majority did without it: see `Thrift`. */
+  /**
+   * Whether entries and read rounds may be deferred, as the follower was not in the last quorum. See
+   * `ThriftyReplication`.
+   */
   isSparedEntries = false;
   isSparedRounds = false;
-  /** Log bytes sent to it that its pace has not yet forgotten. */
+  /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
   pacedBytes = 0;
-  /** As it said last. */
+  /** The health that the follower last reported. */
   health: Health = 'well';
-  #toldCommit = 0; // of what it holds, or will hold once all in flight arrives
+  #toldCommit = 0; // The commit index that the follower will have once all messages in flight arrive.
   #state: ProgressState = 'probe';
   #match = 0;
   #next: number;
-  #active = false; // heard of in this check-quorum window
-  #absent = false; // not heard of in the whole of the last one
-  #settled = false; // its position has been established in this term
-  #probing = false; // probe: one is on its way. What it carried beyond next - 1:
+  #active = false; // Responded in the current check-quorum window.
+  #absent = false; // Did not respond during the entire previous window.
+  #settled = false;
+  #probing = false; // Probe state only. The next two fields are the last index and size of that probe.
   #probeLast = 0;
   #probeBytes = 0;
-  #probesEmpty = false; // probe: the last guess was wrong or got lost, so the next one risks no bytes
-  #checking = false; // a timed heartbeat is out, whose answer shows whether anything got lost. At the last such answer:
+  #probesEmpty = false; // Probe state: the last probe was rejected or lost, so send no entries with the next.
+  // A periodic heartbeat is unanswered. Its reply triggers a check for lost appends, which compares the progress with
+  // the next two fields: `match` and `next - 1` at the previous check.
+  #checking = false;
   #matchThen = 0;
   #sentThen = 0;
-  #nudge = false; // replicate: what was on its way then has not arrived since; ask with an append, be it empty
-  #need: 'none' | 'once-heard' | 'now' | 'told' = 'none'; // snapshot: what the host has to be told
-  #offered: SnapshotPoint | null = null; // snapshot: its host holds this one
+  #nudge = false; // Replicate state: appends made no progress between two checks.
+  // Snapshot state: when to list the follower in `Ready.needSnapshot`.
+  #need: 'none' | 'when-active' | 'now' | 'requested' = 'none';
+  #offered: SnapshotPoint | null = null; // Snapshot state: the snapshot that the follower's node has received.
   #offerDue = false;
 
   constructor(id: ReplicaId, session: number, next: number, inflights: Inflights) {
@@ -103,27 +113,33 @@ export class Progress {
     return this.#absent;
   }
 
-  /** Has it been heard of lately? Of a new leader's followers: nothing speaks against it. */
+  /** Whether the follower has responded recently. Initially true, until a whole window passes without a response. */
   get reachable(): boolean {
     return this.#active || !this.#absent;
   }
 
-  /** Is `match` more than a lower bound? A healthy follower of a new leader is not yet settled, and far behind only in appearance. */
+  /**
+   * Whether the follower's position was established in this term. Until then `match` is only a lower bound, and an
+   * up-to-date follower of a new leader can appear to be far behind.
+   */
   get settled(): boolean {
     return this.#settled;
   }
 
-  /** Does the next append go out without entries? */
+  /** Whether the next append must carry no entries. */
   get asksOnly(): boolean {
     return this.#state === 'probe' ? this.#probesEmpty : this.#nudge && this.inflights.full;
   }
 
-  /** Has what is on its way not arrived for so long that it may be lost? The next append finds out. */
+  /**
+   * Whether the appends in flight may be lost. The leader then sends another append, even an empty one, which the
+   * follower rejects if they are.
+   */
   get nudged(): boolean {
     return this.#nudge;
   }
 
-  /** Should an append leave now, the log ending at `last`? */
+  /** Returns whether an append should be sent now, given the last index of the leader's log. */
   wants(last: number): boolean {
     switch (this.#state) {
       case 'probe':
@@ -135,7 +151,7 @@ export class Progress {
     }
   }
 
-  /** An append of the entries [next, last] has left; last = next - 1 when it carried none. */
+  /** Records a sent append with the entries [next, last]. For an empty append, `last` is `next - 1`. */
   sent(last: number, bytes: number): void {
     this.#nudge = false;
     if (this.#state === 'probe') {
@@ -149,8 +165,8 @@ export class Progress {
   }
 
   /**
-   * Is it worth a message of its own that the log is committed so far? Not while appends are on their way: the next one
-   * carries it for nothing, and if there is none, the acknowledgement of the last one brings us here again.
+   * Returns whether the commit index needs a message of its own. That is never the case while appends are in flight:
+   * the next append carries it, and otherwise the last acknowledgement triggers this check again.
    */
   missesCommit(commit: number): boolean {
     return (
@@ -158,24 +174,24 @@ export class Progress {
     );
   }
 
-  /** A message with this commit index has left; a follower commits no further than it matches. */
+  /** Records that `commit` was sent. The follower can commit only up to the entries that it was sent. */
   toldCommit(commit: number): void {
     this.#toldCommit = Math.max(this.#toldCommit, Math.min(commit, this.#next - 1));
   }
 
-  /** Any reply at all. */
+  /** Called for every reply from the follower. */
   heard(): void {
     this.#active = true;
     this.#absent = false;
   }
 
-  /** A check-quorum window ends. */
+  /** Called at the end of each check-quorum window. */
   endWindow(): void {
     this.#absent = !this.#active;
     this.#active = false;
   }
 
-  /** Everything up to `index` is durable there and matches. True if that is news. */
+  /** Records that the entries up to `index` are durable on the follower and match. Returns true if `match` advanced. */
   acknowledge(index: number): boolean {
     const advanced = index > this.#match;
     if (advanced) {
@@ -186,15 +202,18 @@ export class Progress {
     return advanced;
   }
 
-  /** An append was granted, its `match` already taken in: if that was the probe's, its position is established. */
+  /**
+   * Called after `acknowledge` for an accepted append. Switches to the replicate state if the reply confirms the probe.
+   */
   appendGranted(): void {
     if (this.#state === 'probe' && this.#match >= this.#next - 1) this.#replicate();
   }
 
   /**
-   * The follower does not hold our entry `rejected`; the best guess for where it matches is `guess`.
+   * Handles the follower's rejection of an append whose preceding entry was at `rejectedIndex`, and probes again from
+   * `matchHint`.
    *
-   * False if the refusal is about something long settled: messages overtake each other.
+   * Returns false if the rejection is stale, which happens when messages are reordered.
    */
   refuse(rejected: number, guess: number): boolean {
     if (this.#state === 'snapshot' || rejected <= this.#match) return false;
@@ -205,13 +224,16 @@ export class Progress {
     return true;
   }
 
-  /** A timed heartbeat has left. */
+  /** Called when a periodic heartbeat is sent. */
   heartbeatLeft(): void {
     this.heartbeatDue = false;
     this.#checking = true;
   }
 
-  /** A heartbeat was answered, its `match` already taken in. Once per timed one: what has made no progress may be lost. */
+  /**
+   * Called after `acknowledge` for a heartbeat reply. Once per periodic heartbeat, treats a probe, append or snapshot
+   * message that has made no progress as possibly lost, and schedules a retry.
+   */
   heartbeatAnswered(): void {
     if (!this.#checking) return;
     this.#checking = false;
@@ -221,30 +243,30 @@ export class Progress {
     } else if (this.#state === 'replicate') {
       this.#nudge = this.#match === this.#matchThen && this.#match < this.#sentThen;
     } else {
-      if (this.#need === 'once-heard') this.#need = 'now';
+      if (this.#need === 'when-active') this.#need = 'now';
       this.#offerDue = this.#offered !== null;
     }
     this.#matchThen = this.#match;
     this.#sentThen = this.#next - 1;
   }
 
-  /** What was on its way is given up; start again after `match`. */
+  /** Abandons the messages in flight, and resumes probing at `match + 1`. */
   probe(): void {
     this.#enter('probe');
     this.#next = this.#match + 1;
   }
 
-  /** The log no longer reaches back to `next`. A follower that is silent gets its snapshot when it is heard of again. */
+  /** Enters the snapshot state. For an inactive follower, the snapshot is requested only after it responds again. */
   lack(): void {
     this.#enter('snapshot');
     this.#settled = true;
-    this.#need = this.#active ? 'now' : 'once-heard';
+    this.#need = this.#active ? 'now' : 'when-active';
   }
 
-  /** Is the host to be told, now, that a snapshot is needed? Once. */
+  /** Returns true once when a snapshot should be requested for this follower. */
   takeNeed(): boolean {
     if (this.#need !== 'now') return false;
-    this.#need = 'told';
+    this.#need = 'requested';
     return true;
   }
 
@@ -259,24 +281,27 @@ export class Progress {
     return this.#offered;
   }
 
-  /** Its host holds this snapshot. */
+  /** Records that the follower's node has received the snapshot file, and schedules the snapshot message. */
   offer(point: SnapshotPoint): void {
     this.#offered = point;
     this.#offerDue = true;
   }
 
-  /** The snapshot of which the follower should hear now: when it is new, and again as long as nothing comes of it. */
+  /**
+   * Returns the snapshot to announce, or null. It is announced when it is offered, and again after each periodic
+   * heartbeat until the follower acknowledges it.
+   */
   takeOffer(): SnapshotPoint | null {
     if (!this.#offerDue) return null;
     this.#offerDue = false;
     return this.#offered;
   }
 
-  /** Nothing came of the snapshot. Another one may be asked for when the follower has been heard of again. */
+  /** Discards the failed snapshot. Another one is requested after the follower's next heartbeat reply. */
   snapshotFailed(): void {
     this.#offered = null;
     this.#offerDue = false;
-    this.#need = 'once-heard';
+    this.#need = 'when-active';
   }
 
   #replicate(): void {
@@ -285,7 +310,7 @@ export class Progress {
     this.#enter('replicate');
     this.#settled = true;
     if (last < this.#next) return;
-    // The entries that travelled with the guess follow an entry that matched: no need to send them again.
+    // The probe's entries follow an entry that matched, so count them as in flight instead of resending them.
     this.inflights.add(last, bytes);
     this.#next = last + 1;
   }

@@ -1,11 +1,13 @@
-// SAFETY: a leader that stands still again and again.
-// Claim:   it is deposed when a majority does not answer it, however often it stands still; and never because it stood still.
-// Why:     what is unread after a pause is read before the next tick, so silence in a tick is the others' silence. One
-//          pause gives them a whole new window, as their answers to what was sent before it may be lost. Further pauses do not make it
-//          longer than two: by then nobody has answered in as many ticks, each of which came after the sockets were read.
-// Rests:   one tick for each timer call (rule 8).
-// Checked: transcripts/paused-process.txt, often-paused-leader.txt; rules.test.ts, rule 8.
-/** Counts the ticks in which a leader must hear from a majority. */
+// SAFETY: check-quorum tolerates process pauses on the leader, including repeated ones.
+// Claim:   a leader steps down if a quorum does not respond, however often it pauses, but never merely because it
+//          paused.
+// Why:     messages that arrived during a pause are read before the next tick, so a tick without responses means that
+//          the followers were silent. A pause restarts the window, because the responses to earlier messages may be
+//          lost. Repeated pauses extend it to at most twice its length. By then the followers have been silent for that
+//          many ticks, and the sockets were read before each of them.
+// Assumes: each timer callback causes one tick, and missed ticks are not replayed (safety rule 8).
+// Tested:  transcripts/paused-process.txt, often-paused-leader.txt; rules.test.ts (rule 8).
+/** Times the check-quorum window, within which a leader must receive responses from a quorum. */
 export class QuorumWindow {
   readonly #ticks: number;
   #elapsed = 0;
@@ -15,7 +17,7 @@ export class QuorumWindow {
     this.#ticks = ticks;
   }
 
-  /** True: the window ends with this tick, and the next one begins. */
+  /** Returns true if this tick ends the window and starts the next one. */
   tick(afterPause: boolean): boolean {
     this.#elapsed += 1;
     this.#sincePause = afterPause ? 0 : this.#sincePause + 1;

@@ -3,15 +3,15 @@ import type { ReplicaId } from './messages.js';
 
 export type Verdict = 'won' | 'lost' | 'pending';
 
-/** More than half of a set of voters: any two such halves share a member, which is what all of Raft rests on. */
+/** Majority calculations for one set of voters. Raft's safety depends on any two majorities having a common member. */
 export class Majority {
   readonly voters: readonly ReplicaId[];
-  readonly #ascending: Float64Array; // scratch of reached(); nothing is allocated per acknowledgement
+  readonly #ascending: Float64Array; // Reused by `quorumValue`, so that acknowledgements allocate nothing.
 
   constructor(voters: readonly ReplicaId[]) {
     this.voters = [...voters].sort((a, b) => a - b);
     this.#ascending = new Float64Array(voters.length);
-    invariant(this.voters.length > 0, 'an empty set has no majority');
+    invariant(this.voters.length > 0, 'the set of voters must not be empty');
   }
 
   /** The smallest number of voters that is a majority. */
@@ -23,7 +23,7 @@ export class Majority {
     return this.voters.includes(id);
   }
 
-  /** The highest value that a majority has reached. O(n²) for n voters, of which there are few. */
+  /** Returns the highest value that a majority has reached. Uses insertion sort, because there are few voters. */
   reached(reachedBy: (id: ReplicaId) => number): number {
     const sorted = this.#ascending;
     let count = 0;
@@ -40,7 +40,10 @@ export class Majority {
     return sorted[count - this.size] as number;
   }
 
-  /** undefined: has not answered. Lost as soon as too few are left to win. */
+  /**
+   * Returns the result of a vote, which is lost as soon as a majority is out of reach. `voteOf` returns undefined for a
+   * voter that has not responded.
+   */
   verdict(voteOf: (id: ReplicaId) => boolean | undefined): Verdict {
     let granted = 0;
     let refused = 0;

@@ -8,15 +8,15 @@ import { TermRuns } from './term-runs.js';
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
 /**
- * The log of one replica as (index, term, bytes), and how far each thing has come that happens to it.
+ * A replica's log as the index, term and size of each entry, with the indexes that track the entries' progress.
  *
- *     compacted <= applied <= min(commit, durable)     durable <= handed <= last     commit <= last
+ *     compacted <= applied <= min(commit, durable)     durable <= emitted <= last     commit <= last
  *
- * - compacted: the entries up to here are gone; the term of this one is still known
- * - applied: the state machine has it
- * - commit: will never change, on this replica or on any other
- * - durable: on this disk, as this log holds it
- * - handed: given to the host in a Ready, to be written
+ * - compacted: the last entry that was discarded. Its term is still known.
+ * - applied: the last entry that the state machine has applied.
+ * - commit: the last entry that is known to be committed.
+ * - durable: the last entry that is on the local disk.
+ * - emitted: the last entry that was included in a Ready to be written.
  */
 export class RaftLog {
   readonly confs: Configurations;
@@ -30,7 +30,7 @@ export class RaftLog {
   #last: number;
   #epoch = 0;
 
-  /** The log as the disk holds it: all of it durable, and committed as far as anybody noted. */
+  /** Builds the log from the recovered state. All its entries are durable. */
   constructor(initial: InitialState) {
     const { compactedIndex, compactedTerm, hardState, appliedIndex, sizes, termRuns } = initial;
     this.confs = new Configurations(initial.confs);
@@ -42,7 +42,7 @@ export class RaftLog {
     for (let i = 0; i < sizes.length; i++) {
       while ((termRuns[run + 1]?.[0] ?? Number.POSITIVE_INFINITY) <= this.#last + 1) run += 1;
       const [first, term] = termRuns[run] ?? [Number.POSITIVE_INFINITY, 0];
-      invariant(first <= this.#last + 1, 'every entry has a term: index, first of its run', this.#last + 1, first);
+      invariant(first <= this.#last + 1, 'every entry must belong to a term run: index, first index of the run', this.#last + 1, first);
       this.#push(term, sizes[i] as number);
     }
     this.#handed = this.#last;
@@ -52,11 +52,11 @@ export class RaftLog {
     invariant(compactedIndex <= appliedIndex, 'compacted <= applied', compactedIndex, appliedIndex);
     invariant(
       this.#commit <= this.#last,
-      'what was committed here is in the log: commit, last',
+      'the commit index must be in the log: commit, last',
       this.#commit,
       this.#last,
     );
-    invariant(this.lastTerm <= hardState.term, 'no entry is of a term never seen', this.lastTerm, hardState.term);
+    invariant(this.lastTerm <= hardState.term, 'the last entry must not have a term above the current one: last term, term', this.lastTerm, hardState.term);
   }
 
   get compacted(): number {
@@ -83,17 +83,18 @@ export class RaftLog {
     return this.#terms.lastTerm;
   }
 
-  /** Counts truncations and restorations: between two moments of one epoch, entries were added and none was replaced. */
+  /** The number of truncations and snapshot restores. Within one epoch, entries are appended but never replaced. */
   get epoch(): number {
     return this.#epoch;
   }
 
-  // SAFETY: the state machine gets committed entries only once they are on our own disk (rule 4).
-  // Claim:   after any crash, the store has applied nothing that the log beside it does not hold.
-  // Why:     commit may run ahead of our disk, as others can be the majority; a store that flushed such an entry would,
-  //          after a crash, be ahead of its own log, and could not tell whether that log is of the same history.
-  // Rests:   #durable falls with every truncation and rises by reports of the current epoch alone (markDurable).
-  // Checked: transcripts/leader-disk-slow.txt, transcripts/follower-disk-slow.txt; random.test.ts after every step.
+  // SAFETY: a committed entry is applied only once it is also durable locally (safety rule 4).
+  // Claim:   after a crash, the store has not applied any entry that is missing from the local log.
+  // Why:     the commit index can be ahead of the local disk, because other replicas can form the quorum. If the store
+  //          flushed such an entry and the node crashed, the store would be ahead of the log, and recovery could not
+  //          verify that the two belong together.
+  // Assumes: every truncation lowers `#durable`, and only notifications of the current epoch raise it (`markDurable`).
+  // Tested:  transcripts/leader-disk-slow.txt, transcripts/follower-disk-slow.txt; random.test.ts, after every step.
   get applicable(): number {
     return Math.min(this.#commit, this.#durable);
   }
@@ -102,60 +103,65 @@ export class RaftLog {
     return this.#totals.between(this.#commit, this.#last);
   }
 
-  /** Is the term of `index` known here? */
+  /** Returns whether `index` is in the log or is the last compacted index. */
   knows(index: number): boolean {
     return index >= this.#compacted && index <= this.#last;
   }
 
-  /** Term of an entry that is known. */
+  /** Returns the term of an entry. `hasTermAt(index)` must be true. */
   termAt(index: number): number {
     return this.#terms.at(index);
   }
 
-  /** Does this log hold the entry (`index`, `term`)? What is compacted is not held: its term could not be compared. */
+  /** Returns whether the entry at `index` has `term`. False below the compacted index, where terms are unknown. */
   holds(index: number, term: number): boolean {
     return this.knows(index) && this.#terms.at(index) === term;
   }
 
-  /** Is a log that ends with (`index`, `term`) at least as complete as this one? (§5.4.1) */
+  /**
+   * Returns whether a log that ends with (`index`, `term`) is at least as up to date as this one (Raft paper, §5.4.1).
+   */
   isCoveredBy(index: number, term: number): boolean {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.#last);
   }
 
-  /** The last known index <= `index` with a term <= `term`; less than `compacted` when none is known. */
+  /** Returns the highest index <= `index` whose term is <= `term`, or `compacted - 1` if there is none. */
   lastAtMost(index: number, term: number): number {
     if (index < this.#compacted) return this.#compacted - 1;
     return this.#terms.lastAtMost(Math.min(index, this.#last), term);
   }
 
-  /** Bytes of the entries after `from` up to `to`, of which those that are gone count nothing. */
+  /** Returns the total size of the entries in (from, to]. Compacted entries count as zero. */
   bytesBetween(from: number, to: number): number {
     return this.#totals.between(Math.max(from, this.#compacted), to);
   }
 
-  /** The first index behind which the log takes at most `bytes`. */
+  /** Returns the lowest index such that the entries after it total at most `bytes`. */
   startOfLast(bytes: number): number {
     return this.#totals.startOfLast(bytes);
   }
 
-  /** The last index of an append that starts after `from` and carries at most `bytesMax`, or one larger entry. */
+  /**
+   * Returns the last index of an append that starts after `from` and carries at most `bytesMax`, or one larger entry.
+   */
   fit(from: number, bytesMax: number): number {
     return from >= this.#last ? from : this.#totals.fit(from, this.#last, bytesMax);
   }
 
-  /** Leader: the next entry, of its own term. Returns its index. */
+  /** Appends an entry on the leader, and returns its index. */
   append(term: number, bytes: number, conf?: ConfState): number {
     this.#push(term, bytes, conf);
     return this.#last;
   }
 
   /**
-   * Follower: makes the log agree with what a leader sent after an entry that matched.
+   * Appends a leader's entries on a follower. The caller has checked that the preceding entry matches.
    *
-   * Only a conflict shortens the log, so an old or duplicated message changes nothing (§5.3).
+   * Only a conflicting entry truncates the log, so a stale or duplicate message has no effect (Raft paper, §5.3).
    *
-   * @param entries - consecutive
-   * @param proven - up to here the log is known to match this leader: a conflict there breaks Raft
+   * @param entries - Consecutive entries.
+   * @param matchIndex - The index up to which the log is known to match this leader's. A conflict at or below it
+   *   violates Raft.
    */
   merge(entries: readonly Entry[], proven: number): void {
     for (const { index, term, bytes, conf } of entries) {
@@ -164,23 +170,23 @@ export class RaftLog {
         if (this.#terms.at(index) === term) continue;
         invariant(
           index > proven,
-          'a leader never contradicts what it has proven: index, proven, term',
+          'a leader must not overwrite matched entries: index, match index, term',
           index,
           proven,
           term,
         );
         this.#truncateAfter(index - 1);
       }
-      invariant(index === this.#last + 1, 'entries are consecutive: index, last', index, this.#last);
+      invariant(index === this.#last + 1, 'entries must be consecutive: index, last', index, this.#last);
       this.#push(term, bytes, conf);
     }
   }
 
-  /** The entries not yet handed out, which now are. */
+  /** Returns the entries that have not been in a Ready yet, and marks them as emitted. */
   handOut(): readonly Entry[] {
     if (this.#handed === this.#last) return NO_ENTRIES;
     const entries: Entry[] = [];
-    const confsFrom = this.confs.index; // none behind it
+    const confsFrom = this.confs.index;
     for (let index = this.#handed + 1; index <= this.#last; index++) {
       const entry = { index, term: this.#terms.at(index), bytes: this.#totals.bytesOf(index) };
       const conf = index > confsFrom ? undefined : this.confs.recordedAt(index);
@@ -190,24 +196,24 @@ export class RaftLog {
     return entries;
   }
 
-  // SAFETY: asynchronous writes and overwritten suffixes (ABA; rule 3).
-  // Claim:   durable never covers an entry that the disk may yet lose or replace.
-  // Why:     a report says "the log was on disk up to `index`, as it stood when the epoch was `epoch`". In the same
-  //          epoch entries were only added since, so it holds now. In a later one, the entry at `index` may be another
-  //          one whose write is still queued, even if its term is the same again.
-  // Rests:   #truncateAfter and restore are the only ways to lose entries, and they start a new epoch; the write that
-  //          replaces them is handed out afterwards, in order, with a report of its own, or was done before restore was
-  //          called, so nothing waits for the report ignored.
-  // Checked: transcripts/async-storage-aba.txt; rules.test.ts, rule 3.
+  // SAFETY: a durability notification from an older epoch is ignored, which prevents the ABA problem (safety rule 3).
+  // Claim:   the durable index never covers an entry that may still be lost or replaced on disk.
+  // Why:     a notification states that the log of `epoch` is durable up to `index`. Within that epoch entries are only
+  //          appended, so the statement remains true. In a later epoch, the entry at `index` may have been rewritten
+  //          and its write may still be queued, even if it has the same term again.
+  // Assumes: only `#truncateAfter` and `restore` replace entries, and both start a new epoch. The replacing write is
+  //          either emitted afterwards with its own notification, or completed before `restore` is called, so nothing
+  //          waits for an ignored notification.
+  // Tested:  transcripts/async-storage-aba.txt; rules.test.ts (rule 3).
   markDurable(index: number, term: number, epoch: number): boolean {
     if (epoch !== this.#epoch || index <= this.#durable) return false;
     invariant(index <= this.#handed, 'durable <= handed', index, this.#handed);
-    invariant(this.holds(index, term), 'within an epoch nothing is replaced: index, term', index, term);
+    invariant(this.holds(index, term), 'an entry must not change within an epoch: index, term', index, term);
     this.#durable = index;
     return true;
   }
 
-  /** True if the commit index moved. It never goes back. */
+  /** Raises the commit index to `index`. Returns true if it advanced. */
   commitTo(index: number): boolean {
     if (index <= this.#commit) return false;
     invariant(index <= this.#last, 'commit <= last', index, this.#last);
@@ -216,7 +222,7 @@ export class RaftLog {
   }
 
   applyTo(index: number): void {
-    invariant(index >= this.#applied, 'applied never goes back', index, this.#applied);
+    invariant(index >= this.#applied, 'the applied index must not decrease: new, current', index, this.#applied);
     invariant(index <= this.applicable, 'applied <= min(commit, durable)', index, this.#commit, this.#durable);
     this.#applied = index;
   }
@@ -231,19 +237,19 @@ export class RaftLog {
   }
 
   /**
-   * Follower: state machine and log have been replaced, durably, by a snapshot that ends with (`index`, `term`): the log
-   * begins behind it, empty, and all marks stand there.
+   * Resets the log after a snapshot that ends with (`index`, `term`) was installed durably. The log becomes empty, and
+   * all its indexes move to `index`.
    */
   restore(index: number, term: number, conf: ConfState): void {
     invariant(
       index > this.#commit,
-      'a snapshot never takes back what is committed: index, commit',
+      'a snapshot must be ahead of the commit index: index, commit',
       index,
       this.#commit,
     );
     invariant(
       !this.holds(index, term),
-      'a log that holds the end of a snapshot keeps what follows: index, term',
+      'a snapshot must not replace a log that contains its last entry: index, term',
       index,
       term,
     );
@@ -267,7 +273,7 @@ export class RaftLog {
   }
 
   #truncateAfter(index: number): void {
-    invariant(index >= this.#commit, 'nothing committed is ever replaced: index, commit', index, this.#commit);
+    invariant(index >= this.#commit, 'committed entries must not be truncated: index, commit', index, this.#commit);
     this.#terms.truncateAfter(index);
     this.#totals.truncateAfter(index);
     this.confs.truncateAfter(index);

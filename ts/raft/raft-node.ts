@@ -14,10 +14,10 @@ import { ReadOnly } from './read-only.js';
 import type { Persist, Ready, Role } from './ready.js';
 
 /**
- * One replica of one Raft group.
+ * The Raft core of one replica, comparable to etcd's `RawNode`.
  *
- * The host feeds inputs, and once per turn, while `hasReady()`, takes a Ready and does what it says (ready.ts). No input
- * does anything outside by itself.
+ * Input methods only change in-memory state. Once per turn, if `hasReady()` is true, the multi-Raft layer calls
+ * `ready()` and performs the I/O that the result describes (see ready.ts).
  */
 export class RaftNode extends LeaderView {
   readonly id: ReplicaId;
@@ -29,9 +29,9 @@ export class RaftNode extends LeaderView {
   readonly #handout: Handout;
   #role: Role = 'follower';
   #leader: ReplicaId = 0;
-  #ledTerm = 0; // the last term that this replica led
+  #ledTerm = 0; // The last term in which this replica was the leader.
 
-  /** @throws InvariantError when the configuration, or what the disk holds, contradicts itself */
+  /** @throws {@link InvariantError} if the settings are invalid or the recovered state is inconsistent. */
   constructor(config: RaftConfig, initial: InitialState) {
     checkConfig(config);
     const log = new RaftLog(initial);
@@ -58,24 +58,27 @@ export class RaftNode extends LeaderView {
     return this.#ballot.term;
   }
 
-  /** Who leads this term, as far as this replica knows; 0: nobody. */
+  /** The leader of the current term, or zero if no leader is known. */
   get leader(): ReplicaId {
     return this.#leader;
   }
 
-  /** No member that the log is kept for needs it from us up to here. A leader's may go back: one for whom it was not needs it again. */
+  /**
+   * The highest index that can be compacted without forcing a snapshot on a tracked follower. On the leader, it
+   * decreases when a follower that was excluded from retention needs the log again.
+   */
   get truncatable(): number {
     return this.leadership?.compactable ?? this.#followership.truncatable;
   }
 
-  /** State machine and log are being replaced by a snapshot. */
+  /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
     return this.#followership.installing;
   }
 
   /**
-   * What in this message cannot come from a replica that keeps to Raft, as far as this one knows; '': nothing. To be asked of
-   * whatever comes from outside: `step` takes it for granted.
+   * Checks a received message against the local state. Returns a description of the protocol violation, or '' if there
+   * is none. Every message from the network must pass this check before it is passed to `step`.
    */
   objection(m: Message): string {
     if (m.term < this.term) return '';
@@ -84,7 +87,7 @@ export class RaftNode extends LeaderView {
       case 'heartbeat':
       case 'snapshot':
       case 'timeoutNow':
-        if (m.term === this.#ledTerm) return `it leads term ${m.term}, which this replica has led`;
+        if (m.term === this.#ledTerm) return `the sender claims to lead term ${m.term}, but this replica was the leader of that term`;
         return this.#followership.objection(m, this.term);
       case 'appendReply':
       case 'heartbeatReply':
@@ -94,9 +97,9 @@ export class RaftNode extends LeaderView {
     }
   }
 
-  /** One message from another replica of the group. In any order, any number of times. */
+  /** Processes a message from another replica of the group. Messages may be reordered or duplicated. */
   step(m: Message): void {
-    invariant(m.to === this.id, 'a message reaches whom it is for', m.to, this.id);
+    invariant(m.to === this.id, 'a message must be addressed to this replica: recipient, id', m.to, this.id);
     if (m.term > this.term) {
       if (this.candidacy.shieldsLeaderFrom(m, this.#role, this.#leader)) return;
       if (!speaksOfFutureTerm(m)) this.#becomeFollower(m.term, leaderNamedBy(m));
@@ -106,14 +109,16 @@ export class RaftNode extends LeaderView {
     if (m.term >= this.term) this.#dispatch(m);
   }
 
-  // SAFETY: a pause is not evidence (rule 8).
-  // Claim:   what other replicas did while this process stood still is never held against them.
-  // Why:     one tick per timer call makes the longest pause as short as a tick; and in the tick that follows it nobody
-  //          campaigns or judges the quorum, so that the messages which wait in the sockets are stepped first. A leader's
-  //          window starts again, as part of it may lie before the pause, and the answers to it were never read.
-  // Rests:   the host calls tick(true) after a gap of more than two heartbeats, and polls before the next tick.
-  // Checked: transcripts/paused-process.txt; rules.test.ts, rule 8.
-  /** Time passes. `afterPause`: unknown time has passed, of which this replica saw nothing. */
+  // SAFETY: a process pause is not evidence of a peer's failure (safety rule 8).
+  // Claim:   time during which this process was paused never counts as silence of another replica.
+  // Why:     missed ticks are not replayed, so any pause counts as a single tick. In that tick a follower does not
+  //          campaign, so the messages waiting in the sockets are processed first. A leader restarts its check-quorum
+  //          window, because it has not yet read the responses that arrived during the pause (see `CheckQuorumTimer`
+  //          for the limit).
+  // Assumes: the caller passes `afterPause` after a gap of more than two heartbeat intervals, and polls the sockets
+  //          before the next tick.
+  // Tested:  transcripts/paused-process.txt; rules.test.ts (rule 8).
+  /** Advances the logical clock by one tick. `afterPause` is true if the process was paused since the previous tick. */
   tick(afterPause = false): void {
     if (this.leadership !== null) {
       if (!this.leadership.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
@@ -125,10 +130,13 @@ export class RaftNode extends LeaderView {
   }
 
   /**
-   * Asks from where on a read is linearizable. Answered under `context` in `Ready.reads`, or given up in `Ready.readsLost`.
+   * Requests the index at which a linearizable read can be served. The result appears under `context` in `Ready.reads`,
+   * or in `Ready.readsLost` if leadership is lost first.
    *
-   * Costs one message round to a majority, shared by all reads of the turn; no disk. A new leader answers once an entry
-   * of its own term is committed. False: not the leader, and nothing will come.
+   * All reads of a turn share one ReadIndex round, and no disk write is needed. A new leader delays reads until an
+   * entry of its term is committed.
+   *
+   * @returns False if this replica is not the leader, in which case no result follows.
    */
   readIndex(context: number): boolean {
     if (this.leadership === null) return false;
@@ -137,37 +145,46 @@ export class RaftNode extends LeaderView {
     return true;
   }
 
-  /** What this Ready asked to be written is on disk, and all that earlier ones asked. In any order; any may be left out. */
+  /**
+   * Reports that the writes of a Ready, and of all earlier ones, are durable. Notifications may be reordered, and any
+   * that a later one covers may be omitted.
+   */
   onDurable(p: Persist): void {
-    // A report of an older term is not needed: entering a term asks for a write, whose report covers the log again.
+    // A notification from an older term can be ignored (safety rule 3): entering a term causes another write, whose
+    // notification covers the whole log.
     if (p.term !== this.term) return;
     if (this.log.markDurable(p.lastIndex, p.lastTerm, p.epoch)) this.leadership?.logChanged();
     if (this.#ballot.markDurable(p.vote) && this.#role === 'candidate') this.#countVote(this.id, true);
   }
 
-  /** The state machine has everything up to `index`. */
+  /** Reports that the state machine has applied all entries up to `index`. */
   onApplied(index: number): void {
     this.log.applyTo(index);
   }
 
-  /** The log no longer holds the entries up to `index`, all of them applied. */
+  /** Reports that the entries up to `index`, which must all be applied, were removed from the log. */
   onCompacted(index: number): void {
     this.log.compactTo(index);
     this.leadership?.logChanged();
   }
 
-  /** A snapshot that a Ready asked for has replaced state machine and log, durably; with it came who belongs to the group. */
+  /** Reports that the snapshot in `Ready.install` was installed durably. `conf` is the snapshot's configuration. */
   onInstalled(index: number, conf: ConfState): void {
     this.#followership.onInstalled(index, conf);
     this.#handout.applied(index);
   }
 
-  /** It has not, and nothing was touched. */
+  /**
+   * Reports that the snapshot in `Ready.install` was not installed, and that the log and state machine are unchanged.
+   */
   onInstallFailed(index: number): void {
     this.#followership.onInstallFailed(index);
   }
 
-  /** The connection to `id` broke: what was on its way is lost; `forgot`: part of what its disk had acknowledged, too. */
+  /**
+   * Reports that the connection to `id` broke and the messages in flight are lost. `lostLog` is true if that replica
+   * has also lost entries that it had acknowledged.
+   */
   onUnreachable(id: ReplicaId, forgot = false): void {
     this.#followership.onUnreachable(id);
     if (forgot) this.leadership?.onForgot(id);
@@ -178,16 +195,20 @@ export class RaftNode extends LeaderView {
     else if (this.candidacy.isDue(this.#role)) this.campaign();
   }
 
-  /** How fit this replica is to lead, from now on. One whose disk is full or stalled has somebody else lead, if it can. */
+  /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
   setHealth(health: Health): void {
     this.candidacy.health = health;
     this.#yieldIfUnfit();
   }
 
   /**
-   * false: neither votes nor campaigns, as it may have forgotten a vote. It follows and acknowledges a leader that others
-   * elected; whether it is a member at all is for the hosts' handshake. true: it does, in this term for its leader alone.
-   * `term`: that others are in.
+   * Enables or disables voting and campaigning. They are disabled while the replica may have lost a vote that it cast.
+   * It still follows a leader and acknowledges entries; the peer handshake verifies its membership separately.
+   *
+   * When voting is enabled again, the replica records a vote for its current leader, so that it cannot vote for another
+   * candidate in this term.
+   *
+   * @param minTerm - The highest term known from peers. The replica advances to it if its own term is lower.
    */
   mayCampaign(allowed: boolean, term = 0): void {
     if (term > this.term) this.#becomeFollower(term, 0);
@@ -198,7 +219,10 @@ export class RaftNode extends LeaderView {
     if (!allowed && (this.#leader === 0 || this.role === 'leader')) this.#becomeFollower(this.term, 0);
   }
 
-  /** Stands for election now, unless it leads, or must not, or is no voter: then it only forgets the leader that it had. */
+  /**
+   * Starts an election now, unless this replica is the leader or is installing a snapshot. A replica that is not
+   * eligible to campaign only clears its known leader.
+   */
   campaign(): void {
     if (this.#role === 'leader' || this.installing) return;
     const { mayStand } = this.candidacy;
@@ -207,18 +231,18 @@ export class RaftNode extends LeaderView {
     else if (mayStand) this.#becomeCandidate(false);
   }
 
-  /** Is there anything to do outside? Cheap. */
+  /** Returns whether `ready()` may have work for the caller. This check is cheap. */
   hasReady(): boolean {
     return this.#handout.isDue(this.leadership);
   }
 
-  /** What must happen outside, now. Forms the messages to followers and leader, so that a turn's inputs share them. */
+  /** Returns the pending work. Replication messages are built here, so that all inputs of a turn share them. */
   ready(): Ready {
     this.#leaveIfOut();
     return this.#handout.take(this.leadership, this.candidacy.fitness);
   }
 
-  // ---- who handles what
+  // ---- Message dispatch
 
   #dispatch(m: Message): void {
     switch (m.type) {
@@ -228,7 +252,7 @@ export class RaftNode extends LeaderView {
         break;
       case 'preVoteReply':
         if (this.#role !== 'preCandidate') break;
-        // A grant for another term answers another attempt.
+        // A grant for any other term belongs to an earlier pre-vote round.
         if (!m.granted || m.term === this.term + 1) this.#countVote(m.from, m.granted);
         break;
       case 'voteReply':
@@ -240,7 +264,7 @@ export class RaftNode extends LeaderView {
         this.#onLeaderMessage(m);
         break;
       case 'timeoutNow':
-        // The leader knows that this log is complete, and vouches for the election: there is no need to ask first.
+        // A leadership transfer skips the pre-vote: the leader has verified that this log is up to date.
         if (m.from === this.#leader && this.candidacy.mayStand && !this.installing) this.#becomeCandidate(true);
         break;
       case 'appendReply':
@@ -253,7 +277,7 @@ export class RaftNode extends LeaderView {
   }
 
   #onLeaderMessage(m: LeaderMessage): void {
-    invariant(this.#role !== 'leader', 'one leader per term: term, this, other', this.term, this.id, m.from);
+    invariant(this.#role !== 'leader', 'at most one leader per term: term, this replica, sender', this.term, this.id, m.from);
     if (this.#role === 'follower') this.candidacy.rewind();
     else this.#becomeFollower(this.term, m.from);
     this.#leader = m.from;
@@ -261,21 +285,21 @@ export class RaftNode extends LeaderView {
     if (refusal !== null) this.#outbox.promise(refusal);
   }
 
-  // ---- roles
+  // ---- Role transitions
 
   #becomeFollower(term: number, leader: ReplicaId): void {
     if (term > this.term) this.#enterTerm(term, 0);
     this.#takeRole('follower', leader);
   }
 
-  /** Asks whether an election could be won. Changes nothing that lasts, here or elsewhere (thesis §9.6). */
+  /** Starts a pre-vote, which changes no persistent state on any replica (Raft thesis, §9.6). */
   #becomePreCandidate(): void {
     this.#takeRole('preCandidate', 0);
     for (const m of this.candidacy.ask('preVote', this.term + 1, false)) this.#outbox.post(m);
     this.#countVote(this.id, true);
   }
 
-  /** Its requests, and its own vote, wait for the disk (ballot.ts). */
+  /** Starts an election. Requests are sent and votes are counted only once the new term is durable (hard-state.ts). */
   #becomeCandidate(handedOver: boolean): void {
     this.#enterTerm(this.term + 1, this.id);
     this.#takeRole('candidate', 0);
@@ -283,12 +307,13 @@ export class RaftNode extends LeaderView {
   }
 
   #becomeLeader(): void {
-    invariant(this.#role === 'candidate' && this.#ballot.durable, 'only a durable candidate leads', this.term);
+    invariant(this.#role === 'candidate' && this.#ballot.durable, 'only a candidate with a durable term may become leader: term', this.term);
     this.#takeRole('leader', this.id);
     const { term, truncatable } = this;
     this.#ledTerm = term;
     this.leadership = new Leadership(this.#config, this.log, this.#reads, term, truncatable);
-    // An entry of the new term: with it commits what earlier leaders left, and reads can be answered (§5.4.2, §8).
+    // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
+    // (Raft paper, §5.4.2 and §8).
     const bytes = this.#config.blankBytes;
     this.#handout.blank = { index: this.log.append(term, bytes), term, bytes };
     this.leadership.logChanged();
@@ -306,7 +331,10 @@ export class RaftNode extends LeaderView {
     this.candidacy.restart();
   }
 
-  /** A leader that nobody can write to, or read from, makes room: at once if nobody is found who takes over. */
+  /**
+   * Tries to transfer leadership if the disk is full or stalled. A stalled replica that cannot start a transfer becomes
+   * a follower immediately.
+   */
   #yieldIfUnfit(): void {
     const { health } = this.candidacy;
     if (health === 'full') this.leadership?.handOver('doubtful', health);
@@ -314,7 +342,7 @@ export class RaftNode extends LeaderView {
     if (!this.leadership?.handOver('full', health)) this.#becomeFollower(this.term, 0);
   }
 
-  /** A leader that has led the group to a configuration without itself has one of that lead it, and is none any more. */
+  /** Transfers leadership once this leader's removal is committed, or steps down if no transfer can start. */
   #leaveIfOut(): void {
     const { leadership } = this;
     if (leadership?.hasLeft === true && !leadership.handOver('full', this.candidacy.health))
@@ -327,20 +355,21 @@ export class RaftNode extends LeaderView {
     this.#followership.enterTerm(term);
   }
 
-  // ---- elections
+  // ---- Elections
 
   #onVoteRequest(m: VoteRequest): void {
-    // One vote per term, and only for a log as complete as ours (§5.2, §5.4.1).
+    // Grant at most one vote per term, and only to a candidate whose log is up to date (Raft paper, §5.2 and §5.4.1).
     const free = this.#ballot.isFreeFor(m.from, m.term, this.#leader);
     const granted = free && this.candidacy.allowed && this.log.isCoveredBy(m.index, m.logTerm);
     if (granted && m.type === 'preVote') {
-      this.#outbox.post(voteReply(m, m.term, true)); // promises nothing, and speaks of the candidate's term
+      // A pre-vote grant is not binding, so it need not wait for the disk. It carries the candidate's term.
+      this.#outbox.post(voteReply(m, m.term, true));
       if (this.#role === 'preCandidate' && this.candidacy.yieldsTo(m)) this.#becomeFollower(this.term, 0);
       return;
     }
     if (granted) {
       this.#ballot.voteFor(m.from);
-      // A repeated request of the leader that it became changes nothing.
+      // Reset the election timer, unless this is a duplicate request from a candidate that has since become leader.
       if (this.#leader === 0) this.#becomeFollower(this.term, 0);
     }
     this.#outbox.promise(voteReply(m, this.term, granted));
@@ -348,7 +377,8 @@ export class RaftNode extends LeaderView {
 
   #countVote(from: ReplicaId, granted: boolean): void {
     this.candidacy.record(from, granted);
-    if (this.#role === 'candidate' && !this.#ballot.durable) return; // noted, and counted when durable: rule 1
+    // The vote is recorded, but counted only once the term is durable (safety rule 1).
+    if (this.#role === 'candidate' && !this.#ballot.durable) return;
     const { verdict } = this.candidacy;
     if (verdict === 'lost') this.#becomeFollower(this.term, 0);
     if (verdict !== 'won') return;

@@ -9,35 +9,35 @@ interface Round {
 const NONE: readonly never[] = Object.freeze([]);
 
 /**
- * Linearizable reads without a log entry (Ongaro 2014, §6.4): a leader that a quorum still follows, after the read was
- * asked, answers from everything committed by then.
+ * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). If a quorum confirms the
+ * leader after a read was requested, the read can be served at the commit index from the start of that round.
  *
- * All reads asked in one turn share a round. A round's number is never used again, not even by a later leadership of this
- * replica, so that no reply to an old question can answer a new one.
+ * All reads of one turn share a round. Round numbers are not reused, even in later terms, so a delayed reply cannot
+ * confirm a newer round.
  */
 export class ReadOnly {
   #round = 0;
   #asked: number[] = [];
-  #open: Round[] = []; // oldest first
+  #open: Round[] = []; // Oldest first.
   #answered: ReadState[] = [];
   #lost: number[] = [];
 
-  /** The newest round. Every message of a leader carries it. */
+  /** The latest round number. Every append, heartbeat and snapshot message carries it. */
   get round(): number {
     return this.#round;
   }
 
-  /** Are there reads that no round asks for yet? */
+  /** Whether any reads are waiting for a round to start. */
   get asking(): boolean {
     return this.#asked.length > 0;
   }
 
-  /** Does a round wait for its quorum? */
+  /** Whether a round is waiting for a quorum. */
   get isOpen(): boolean {
     return this.#open.length > 0;
   }
 
-  /** Is there anything to tell the host? */
+  /** Whether there are confirmed or lost reads for the next Ready. */
   get concluded(): boolean {
     return this.#answered.length > 0 || this.#lost.length > 0;
   }
@@ -46,7 +46,7 @@ export class ReadOnly {
     this.#asked.push(context);
   }
 
-  /** Puts the reads asked so far into a new round, to be answered at `index`. */
+  /** Starts a round for all queued reads, with `index` as their read index. */
   open(index: number): void {
     if (this.#asked.length === 0) return;
     this.#round += 1;
@@ -54,7 +54,10 @@ export class ReadOnly {
     this.#asked = [];
   }
 
-  /** A quorum has confirmed `round`, and with it every earlier one. Returns whether a read has waited for that. */
+  /**
+   * Records that a quorum has echoed `round`, which also confirms all earlier rounds. Returns whether any read was
+   * confirmed.
+   */
   confirm(round: number): boolean {
     let count = 0;
     for (const open of this.#open) {
@@ -66,11 +69,11 @@ export class ReadOnly {
     return count > 0;
   }
 
-  /** Leadership is gone, and with it the right to answer. */
+  /** Marks all unconfirmed reads as lost. Called when the replica stops being the leader. */
   lose(): void {
     for (const open of this.#open) this.#lost.push(...open.contexts);
     this.#lost.push(...this.#asked);
-    // What was confirmed and not yet handed out stays answered: it was true when a quorum said so.
+    // Confirmed reads remain valid, because this replica was the leader when the quorum confirmed them.
     this.#open = [];
     this.#asked = [];
   }

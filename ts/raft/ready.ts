@@ -1,60 +1,64 @@
 import type { Entry, HardState, Message, ReplicaId } from './messages.js';
 
 /**
- * Names what a Ready asked to be written, and comes back as the report that it is on disk.
+ * Identifies the writes of a Ready. The caller passes it to `RaftNode.onDurable` once they are on disk.
  *
- * `epoch` counts truncations of the log, so that a report about an entry that has since been overwritten is recognised
- * as such and ignored (ABA).
+ * `epoch` is the log epoch. It lets the core ignore a notification for entries that have since been overwritten (the
+ * ABA problem).
  */
 export interface Persist {
   readonly epoch: number;
-  /** Of the hard state in force when this Ready was made. */
+  /** The term and vote at the time of the Ready. */
   readonly term: number;
   readonly vote: ReplicaId;
-  /** The last entry of the log, this Ready's appends included. */
+  /** The last entry of the log, including the entries of this Ready. */
   readonly lastIndex: number;
   readonly lastTerm: number;
 }
 
-/** A read may be answered once everything up to `index` is applied here. `context` is what the host asked with. */
+/** A confirmed read, which may be served once `index` is applied locally. `context` is the argument of `readIndex`. */
 export interface ReadState {
   readonly context: number;
   readonly index: number;
 }
 
-/** Names a snapshot: the state after the entry (`index`, `term`). */
+/** The index and term of the last entry that a snapshot covers. */
 export interface SnapshotPoint {
   readonly index: number;
   readonly term: number;
 }
 
-/** What must happen outside, now. Handed out once and never changed: the host may hold it across turns. */
+/** The work that the Raft core needs its caller to perform. It is immutable, so it may be kept across turns. */
 export interface Ready {
-  /** To be written before `append`. null: no need to write; term and vote are as in an earlier Ready. */
+  /** The hard state to write before `append`. Null if no write is needed. */
   readonly hardState: HardState | null;
-  /** To the log, in this order. The first one may overwrite: what the log holds from its index on is superseded. */
+  /** The entries to write, in order. They replace any stored entries from the first one's index onward. */
   readonly append: readonly Entry[];
-  /** The blank entry of a new leader, one of `append`: its bytes are the host's to make. null: none. */
+  /**
+   * A new leader's no-op entry, which is also in `append`. The caller must encode its record. Null if there is none.
+   */
   readonly blank: Entry | null;
-  /** To be returned to `onDurable` when hardState and append are on disk. null: nothing to write. */
+  /** The marker to pass to `onDurable` once `hardState` and `append` are on disk. Null if there is nothing to write. */
   readonly persist: Persist | null;
-  /** True whatever becomes of our disk. */
+  /** Messages that may be sent without waiting for any write. */
   readonly sendNow: readonly Message[];
-  /** Promises that only a disk can keep: to be sent once all that was asked to be written so far, this Ready's included, is durable. */
+  /** Messages that may be sent only after the writes of this Ready and all earlier ones are durable. */
   readonly sendWhenDurable: readonly Message[];
-  /** Committed, durable here, with all below it. Never goes back. */
+  /** The index up to which entries are committed and locally durable, and may be applied. Never decreases. */
   readonly applyUpTo: number;
   readonly reads: readonly ReadState[];
-  /** Contexts of reads that will not be answered: leadership was lost. */
+  /** The contexts of reads that failed because leadership was lost. */
   readonly readsLost: readonly number[];
   /**
-   * Followers that the log can no longer help. For each of them the host calls `offerSnapshot` once the follower's host
-   * holds a snapshot, or `snapshotFailed`; until then, or until `wantsSnapshot` ends, none is named again.
+   * Followers that need a snapshot. For each one, the caller must call `offerSnapshot` once the follower's node has
+   * received a snapshot, or else `onSnapshotFailed`. A follower is not listed again until then, or until
+   * `needsSnapshot` has become false.
    */
   readonly needSnapshot: readonly ReplicaId[];
   /**
-   * After `append`: replace state machine and log by this snapshot, durably and entirely, then call `onInstalled`; or
-   * `onInstallFailed` when nothing was touched. Until then nothing more is to be applied. null: none.
+   * A snapshot to install after writing `append`, or null. The caller must durably replace the state machine and the
+   * log, and then call `onInstalled`; or call `onInstallFailed` if it changed nothing. It must not apply further
+   * entries until then.
    */
   readonly install: SnapshotPoint | null;
 }

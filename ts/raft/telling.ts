@@ -5,7 +5,7 @@ import type { RaftLog } from './raft-log.js';
 import type { ReadOnly } from './read-only.js';
 import type { SnapshotPoint } from './ready.js';
 
-/** What the leader `id` of one term says to its followers: to each of them what it lacks. */
+/** Builds a leader's append, snapshot and heartbeat messages from each follower's progress. */
 export class Telling {
   readonly #id: ReplicaId;
   readonly #term: number;
@@ -21,7 +21,11 @@ export class Telling {
     this.#pace = pace;
   }
 
-  /** @param truncatable - see `Leadership.truncatable`. Returns whether the follower newly needs a snapshot */
+  /**
+   * Sends all messages that are due for the follower. Returns true if a snapshot should now be requested for it.
+   *
+   * @param compactionLimit - See `LeaderState.compactionLimit`.
+   */
   tell(follower: Progress, truncatable: number, send: (m: Message) => void): boolean {
     const log = this.#log;
     if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.lack();
@@ -58,7 +62,7 @@ export class Telling {
     return { type: 'snapshot', from, to, term, session, commit, truncatable, round, index, logTerm };
   }
 
-  /** What every message says; with nothing else, a heartbeat. */
+  /** Builds a heartbeat, whose fields the other messages reuse, and records its commit index and round as sent. */
   #heartbeat(follower: Progress, truncatable: number): Heartbeat {
     const { commit } = this.#log;
     const { round } = this.#reads;

@@ -1,8 +1,8 @@
 import { invariant } from './invariant.js';
 
 /**
- * The term of every retained entry, as runs of equal terms: terms never fall along a log, so a few numbers describe
- * millions of entries. The first run begins at the compacted index, whose term is still known.
+ * The terms of all log entries, run-length encoded. Terms never decrease along a log, so a few runs describe millions
+ * of entries. The first run starts at the compacted index, whose term is still known.
  */
 export class TermRuns {
   readonly #firsts: number[];
@@ -17,25 +17,25 @@ export class TermRuns {
     return this.#terms[this.#terms.length - 1] as number;
   }
 
-  /** The entry at `index`, the next of the log, is of `term`. */
+  /** Records the term of the next entry of the log. */
   append(index: number, term: number): void {
     const last = this.lastTerm;
-    invariant(term >= last, 'terms never fall along the log: index, term, last term', index, term, last);
+    invariant(term >= last, 'entry terms must not decrease: index, term, last term', index, term, last);
     if (term === last) return;
     this.#firsts.push(index);
     this.#terms.push(term);
   }
 
-  /** Forgets what lies after `index`, which is not before the first run's start. */
+  /** Drops the terms after `index`, which must not be below the compacted index. */
   truncateAfter(index: number): void {
     while ((this.#firsts[this.#firsts.length - 1] as number) > index) {
       this.#firsts.pop();
       this.#terms.pop();
     }
-    invariant(this.#firsts.length > 0, 'a log is not truncated below its compacted index', index);
+    invariant(this.#firsts.length > 0, 'the log must not be truncated below its compacted index: index', index);
   }
 
-  /** Forgets what lies before `index`; its own term stays known. */
+  /** Drops the terms before `index`. */
   compactTo(index: number): void {
     const run = this.#runOf(index);
     this.#firsts.splice(0, run);
@@ -43,12 +43,14 @@ export class TermRuns {
     this.#firsts[0] = index;
   }
 
-  /** Term of the entry at `index`. The caller knows that it is retained, or is the compacted one. */
+  /** Returns the term at `index`, which must be in the log or be the compacted index. */
   at(index: number): number {
     return this.#terms[this.#runOf(index)] as number;
   }
 
-  /** The last index <= `index` whose term is <= `term`; one before the compacted index when there is none. */
+  /**
+   * Returns the highest index <= `index` whose term is <= `term`, or the compacted index minus one if there is none.
+   */
   lastAtMost(index: number, term: number): number {
     let end = index;
     for (let run = this.#runOf(index); run >= 0; run--) {

@@ -3,21 +3,24 @@ import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadOnly } from './read-only.js';
 
-/** So many log bytes are worth a message, a wake-up and a sync of their own. */
+/** Entries are no longer deferred once they reach this size, which justifies a message, a wake-up and an fsync. */
 const WORTH_BYTES = 64 * 1024;
 
-// SAFETY: followers that are told late ("thrifty" in Moraru, Andersen and Kaminsky 2013).
-// Claim:   it decides when a message leaves, and nothing else. No answer waits longer than until the host calls `release`.
-// Why:     quorums are counted as ever. What is withheld is what a slow network might hold up as well. After a release everybody has
-//          been told everything; if a spared follower then answers before a chosen one, it takes its place.
-// Rests:   the host calls `release` soon after `withholds`. Should it not, the next heartbeat does the same.
-// Checked: test/raft/thrift.test.ts; test/scenarios/thrift.test.ts
+// SAFETY: thrifty replication (Moraru, Andersen and Kaminsky, 2013) delays messages to some followers.
+// Claim:   it affects only when messages are sent, and delays no request beyond the next call to `flushDeferred`.
+// Why:     quorums are counted as usual, and a deferred message is equivalent to one that the network delays. A flush
+//          sends everything to every follower. If a deferred follower then responds before a preferred one, it takes
+//          that follower's place.
+// Assumes: the multi-Raft layer calls `flushDeferred` soon after `hasDeferred` becomes true. Otherwise the next
+//          periodic heartbeat has the same effect.
+// Tested:  test/raft/thrift.test.ts; test/scenarios/thrift.test.ts
 /**
- * Which followers a leader tells at once: those that made the last majority. The others are spared, and hear of many entries in one
- * append, or of many read rounds in one heartbeat. That saves each of them most of its wake-ups and syncs, and the leader its messages.
+ * Decides which followers' messages may be deferred. The followers that formed the last quorum receive messages
+ * immediately. The others later receive many entries in one append, or many read rounds in one heartbeat. This saves
+ * them most wake-ups and fsyncs, and reduces the number of messages that the leader sends.
  */
 export class Thrift {
-  /** Somebody has not been told what it lacks. */
+  /** Whether messages to some follower are currently deferred. */
   withholds = false;
   readonly #log: RaftLog;
   readonly #reads: ReadOnly;
@@ -30,7 +33,7 @@ export class Thrift {
     this.#followers = followers;
   }
 
-  /** A majority has just got as far as `index`. Who was quick with its disk is asked for reads, too. */
+  /** Called when `index` is committed. The followers in that quorum are preferred for both entries and read rounds. */
   onCommitted(index: number): void {
     for (const follower of this.#followers) {
       follower.isSparedEntries = follower.match < index;
@@ -38,12 +41,12 @@ export class Thrift {
     }
   }
 
-  /** A majority has just repeated `round`. */
+  /** Called when a quorum has echoed `round`. */
   onConfirmed(round: number): void {
     for (const follower of this.#followers) follower.isSparedRounds = follower.ackedRound < round;
   }
 
-  /** Nobody is spared until the next majority: it shows who is the quickest now. */
+  /** Stops deferring until the next quorum shows which followers are currently the fastest. */
   reopen(): void {
     for (const follower of this.#followers) {
       follower.isSparedEntries = false;
@@ -51,12 +54,12 @@ export class Thrift {
     }
   }
 
-  /** Nothing is withheld the next time. */
+  /** Disables deferral for the next Ready. */
   release(): void {
     this.#isReleased = true;
   }
 
-  /** Before the followers are told. Returns whether any of them may be spared. */
+  /** Called before the leader builds the messages of a Ready. Returns whether deferral is allowed. */
   begin(): boolean {
     const isReleased = this.#isReleased;
     this.#isReleased = false;
@@ -64,7 +67,7 @@ export class Thrift {
     return !isReleased;
   }
 
-  /** May all wait that this follower lacks? */
+  /** Returns true, and sets `hasDeferred`, if the follower has pending messages and all of them can wait. */
   spares(follower: Progress): boolean {
     const { last, compacted } = this.#log;
     const told = follower.next - 1;

@@ -2,53 +2,55 @@ import { HEALTH, type Health, type ReplicaId } from './messages.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
-// SAFETY: leadership that is handed over (Ongaro 2014, §3.10).
-// Claim:   nothing is risked by it: at most it takes effect late, or not at all.
-// Why:     the successor wins an ordinary election, in a term of its own, with durable votes for a log as complete as the
-//          voters'. Only the shield of a live leader does not count (VoteRequest.handedOver), and that leader has asked for it.
-// And:     no write becomes uncertain by it. The host takes no new requests meanwhile, and the leader calls the successor when
-//          everything in its log is committed and can be answered here; from then on it proposes nothing. What cannot be written to
-//          its own disk is waited for only half of the time.
-// Rests:   a successor that does not take over within an election timeout is given up, and the leader goes on.
-//          Requests wait while it is tried, so the leader rests twice as long after each attempt in vain.
-// Checked: transcripts/hand-over*.txt; hand-over.test.ts; random.test.ts, where leaders hand over in any weather.
-/** The longest rest, in attempts. */
+// SAFETY: leadership transfer (Raft thesis, §3.10).
+// Claim:   a transfer may complete late or fail, but it cannot violate safety.
+// Why:     the transferee wins an ordinary election in a new term, with durable votes and an up-to-date log. The only
+//          difference is that voters do not ignore the request while the leader is alive (`VoteRequest.isTransfer`),
+//          and that leader asked for the election.
+// Tested:  transcripts/hand-over*.txt; hand-over.test.ts; random.test.ts, which transfers leadership under random
+//          faults.
+//
+// A transfer also avoids writes with an unknown outcome. The multi-Raft layer holds new requests during the transfer.
+// The leader sends `timeoutNow` only when its whole log is committed and locally durable, so that it can respond to
+// those writes, and it rejects proposals from then on. It waits for its own disk for at most half the timeout.
+//
+// If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes. Because
+// each attempt delays requests, the backoff doubles after every failure.
+/** The maximum backoff, as a multiple of the transfer timeout. */
 const REST_MAX = 32;
 
-/** A leader's attempt to have somebody else lead. */
+/** The state of a leader's transfer attempts: the transferee, the timeout and the retry backoff. */
 export class Transfer {
   readonly #ticks: number;
-  #rest: number; // after the last attempt
+  #rest: number; // The wait after the last failed attempt.
   #to: ReplicaId = 0;
-  #tried: ReplicaId = 0; // the last one that did not take over
+  #tried: ReplicaId = 0;
   #hurry = false;
-  #elapsed = 0; // since it began, or was given up
+  #elapsed = 0; // Ticks since the last attempt started or was aborted.
   #callDue = false;
   #called = false;
 
-  /** @param ticks - after which an attempt is given up, and as many before the second one */
+  /** @param timeoutTicks - The time limit of one attempt, and also the backoff after the first failure. */
   constructor(ticks: number) {
     this.#ticks = ticks;
     this.#rest = ticks / 2;
     this.#elapsed = ticks;
   }
 
-  /** Who is to lead; 0: nobody else. */
+  /** The target of the transfer in progress, or zero if there is none. */
   get to(): ReplicaId {
     return this.#to;
   }
 
-  /** Has it been told to stand for election? */
   get called(): boolean {
     return this.#called;
   }
 
-  /** Has the last attempt been over for long enough? */
   get rested(): boolean {
     return this.#elapsed >= this.#rest;
   }
 
-  /** @param hurry - nothing can be written here: what waits for our disk will not be answered anyway */
+  /** @param diskStalled - If true, the transfer does not wait for entries to become durable on the leader. */
   begin(to: ReplicaId, hurry: boolean): void {
     this.#to = to;
     this.#hurry = hurry;
@@ -57,7 +59,7 @@ export class Transfer {
     this.#callDue = true;
   }
 
-  /** Nothing came of it. */
+  /** Ends a failed attempt, and doubles the backoff. */
   giveUp(): void {
     this.#tried = this.#to;
     this.#to = 0;
@@ -68,11 +70,11 @@ export class Transfer {
 
   tick(): void {
     this.#elapsed += 1;
-    this.#callDue = true; // the last call may be lost
+    this.#callDue = true; // Resend `timeoutNow` on every tick, in case it was lost.
     if (this.#to !== 0 && this.#elapsed >= this.#ticks) this.giveUp();
   }
 
-  /** Is the successor to be called now? At most once for each tick. */
+  /** Returns whether `timeoutNow` should be sent now, and if so records it as sent. True at most once per tick. */
   takeCall(successor: Progress, log: RaftLog): boolean {
     if (!this.#callDue || successor.match < log.last) return false;
     const patient = !this.#hurry && 2 * this.#elapsed < this.#ticks;
@@ -83,9 +85,10 @@ export class Transfer {
   }
 
   /**
-   * The fittest follower that keeps up; of equals the one with the longest log, and rather one that has not been tried. 0: none.
+   * Returns the best eligible follower, or zero if there is none. The transferee of the last failed attempt ranks last.
+   * The others rank by health, and then by match index.
    *
-   * @param worst - the least fit that will do
+   * @param minHealth - The worst health that the transferee may have.
    */
   choose(followers: Iterable<Progress>, worst: Health, keepsUp: (follower: Progress) => boolean): ReplicaId {
     let best: Progress | null = null;
