@@ -1,26 +1,29 @@
-// Copies of everything: BackupRequest and BackupReply, part by part; CompactRequest and CompactReply.
+// Codecs for the frames that download a backup chunk by chunk, and for those that compact the log on every node.
 import { Builder } from 'flatbuffers';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import * as wire from './generated/client.js';
 import { malformed, TableReader } from './table.js';
 
 export interface BackupRequest {
-  /** Drawn by the client, below 2^53. */
+  /** A random id below 2^53 that the client chose for this backup. */
   readonly backup: number;
-  /** Who makes it; 0: whoever gets this request. */
+  /** The node that creates the backup. Zero selects the node that receives this request. */
   readonly replica: number;
-  /** 0, 1, 2 and so on; the last one again when its answer was lost. */
+  /** Counts from 0. The last index may be repeated if its response was lost. */
   readonly part: number;
-  /** Between nodes: the cut of which the shard that the frame names is wanted. 0: all shards, of now. */
+  /**
+   * Used between nodes, to fetch the frame's shard from this cross-shard snapshot. Zero requests a new backup of all
+   * shards.
+   */
   readonly cut?: number;
 }
 
-/** A `part`: nothing more is wanted. */
+/** The `chunkIndex` with which a client ends a backup. */
 export const NO_PART = 0xffff_ffff;
 
 export interface BackupReply {
   readonly replica: number;
-  /** The next bytes of the file; none: that was all of it. */
+  /** The next bytes of the backup file. Empty at the end of the file. */
   readonly data: Uint8Array;
 }
 
@@ -53,21 +56,27 @@ export function encodeBackupReply(reply: BackupReply, group: number, request: nu
   return frameOf(FRAME.backupPart, group, request, 0, b.asUint8Array());
 }
 
-/** `data` is a view of the body. */
+/** Decodes a reply. `data` shares memory with `body`. */
 export function decodeBackupReply(body: Uint8Array): BackupReply {
   const table = new TableReader(body);
   const { start, count } = table.vector(1, 1);
   return { replica: table.u32(0), data: table.bytes.subarray(start, start + count) };
 }
 
-/** How far one replica is with the snapshot that it was asked for. */
+/** One node's progress in taking a snapshot and compacting its log on request. */
 export interface Compaction {
+  /** The node id. */
   readonly replica: number;
+  /**
+   * `'running'` while the snapshot is being written, then `'done'` or `'failed'`. `'unreachable'` if the node did not
+   * respond.
+   */
   readonly state: 'making' | 'made' | 'failed' | 'unreachable';
-  /** Of a snapshot that was made: its last log index, and its size. */
+  /** The last log index in the snapshot. Present if `state` is `'done'`. */
   readonly index?: number;
+  /** The size of the snapshot in bytes. Present if `state` is `'done'`. */
   readonly bytes?: number;
-  /** Why it failed. */
+  /** The error message. Present if `state` is `'failed'`. */
   readonly problem?: string;
 }
 
@@ -100,9 +109,9 @@ export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {
   try {
     replicas = JSON.parse(new TableReader(body).string(0, JSON_BYTES_MAX));
   } catch {
-    throw malformed('compactions that are not JSON');
+    throw malformed('the compaction reply is not valid JSON');
   }
-  if (!Array.isArray(replicas) || !replicas.every(isCompaction)) throw malformed('compactions with missing fields');
+  if (!Array.isArray(replicas) || !replicas.every(isCompaction)) throw malformed('the compaction reply lacks required fields');
   return replicas;
 }
 

@@ -1,4 +1,4 @@
-// ChangeRequest and ChangePage: the history of a group, page by page.
+// Codecs for ChangeRequest and ChangePage, with which a watch reads a group's change log page by page.
 
 import { Builder } from 'flatbuffers';
 import { LIMITS } from '../base/limits.js';
@@ -13,30 +13,30 @@ export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, turn: 5, message:
 const HEADER_BYTES = 24;
 const CLUSTER_DIGITS = 32;
 
-/** A place in the history of a group. */
+/** A position in the change log of one group. */
 export interface HistoryPlace {
-  /** Empty: any. */
+  /** The id of the cluster to which the position belongs. Empty to accept any cluster. */
   readonly cluster: string;
   readonly group: number;
   readonly position: number;
 }
 
 export interface ChangeRequest extends HistoryPlace {
-  /** Inclusive; empty: from the start. */
+  /** The inclusive start of the key range. Empty means unbounded. */
   readonly first: Uint8Array;
-  /** Exclusive; empty: to the end. */
+  /** The exclusive end of the key range. Empty means unbounded. */
   readonly end: Uint8Array;
-  /** Keys from this one on are to be told as they are; empty: none. */
+  /** The key at which the initial scan of current values continues. Empty if no scan is in progress. */
   readonly unsent: Uint8Array;
-  /** Bit n: changes of kind n. */
+  /** A bit set in which bit n selects changes of kind n (see `CHANGE`). */
   readonly kinds: number;
   readonly pageBytes: number;
   readonly keysOnly: boolean;
-  /** For a change, or until most of its deadline has passed. */
+  /** Whether to delay the response until there is a change, or until shortly before the deadline. */
   readonly waits: boolean;
 }
 
-/** A watch frame whose header (request, deadline) is still to be stamped. */
+/** Encodes a watch frame. The caller must still set the request id and the deadline in its header. */
 export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   const { position, kinds, pageBytes, keysOnly, waits } = request;
   const b = new Builder(256);
@@ -50,7 +50,11 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   return frameOf(FRAME.watch, request.group, 0, 0, b.asUint8Array());
 }
 
-/** Keys are copies. @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes a request, and copies its keys out of `body`.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequest {
   const table = new TableReader(body);
   return {
@@ -67,21 +71,26 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
   };
 }
 
-/** The answer that nothing has changed up to `position`. */
+/** Encodes an empty page, which reports that nothing has changed up to `position`. */
 export function encodeNoChanges(position: number, group: number, request: number): Uint8Array {
   const b = new Builder(64);
   b.finish(WirePage.createChangePage(b, BigInt(position), BigInt(position), 0, 0));
   return frameOf(FRAME.changes, group, request, 0, b.asUint8Array());
 }
 
-/** A ChangePage: `next()` first, then the fields of the current change. Valid as long as the body. @throws ERAFT_BAD_REQUEST */
+/**
+ * A cursor over the changes of a ChangePage. Call `next()` before reading the fields of a change. The cursor reads from
+ * `body` without copying it.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export class ChangeReader {
-  /** For the next request. */
+  /** The position to pass in the next request. */
   readonly onward: number;
   readonly unsent: Uint8Array;
-  /** Where the history ends at the replica that has answered. */
+  /** The end of the change log on the responding replica. */
   readonly last: number;
-  /** Of the current change, in the body: its value begins where its key ends. */
+  /** The offsets in the body of the current change's key and value. The key ends at `valueStart`. */
   keyAt = 0;
   valueAt = 0;
   endAt: number;
@@ -104,10 +113,10 @@ export class ChangeReader {
     if (this.endAt === this.#end) return false;
     this.#at = this.endAt;
     this.keyAt = this.#at + HEADER_BYTES;
-    if (this.keyAt > this.#end) throw malformed('a change without its header');
+    if (this.keyAt > this.#end) throw malformed('truncated change header');
     this.valueAt = this.keyAt + u16At(this.#body, this.#at + 2);
     this.endAt = this.valueAt + u32At(this.#body, this.#at + 4);
-    if (this.endAt > this.#end) throw malformed('a change longer than its page');
+    if (this.endAt > this.#end) throw malformed('a change extends past the end of its page');
     return true;
   }
 
@@ -119,7 +128,7 @@ export class ChangeReader {
     return this.#body[this.#at + 1] ?? 0;
   }
 
-  /** Of a split: the new group. */
+  /** The revision of the change. For a split, this is the id of the child group instead. */
   get revision(): number {
     return readU64(this.#body, this.#at + 8);
   }
@@ -129,10 +138,15 @@ export class ChangeReader {
   }
 }
 
-/** Where the history ends, as the result of a command tells; and the key behind the last of its group. @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes the entry that a `retainChanges` or a waiting `lock` command returns: the end of the change log, and the
+ * shard's end key.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeHistoryEnd(position: number, told: Uint8Array): HistoryPlace & { readonly end: Uint8Array } {
   const endAt = 4 + CLUSTER_DIGITS / 2;
-  if (told.length < endAt) throw malformed('a position without its group');
+  if (told.length < endAt) throw malformed('truncated change log position');
   const bytes = Buffer.from(told.buffer, told.byteOffset, told.length);
   const end = new Uint8Array(told.subarray(endAt));
   return { position, group: bytes.readUInt32LE(0), cluster: bytes.toString('hex', 4, endAt), end };
@@ -140,6 +154,6 @@ export function decodeHistoryEnd(position: number, told: Uint8Array): HistoryPla
 
 function keyAt(table: TableReader, slot: number): Uint8Array {
   const { start, count } = table.vector(slot, 1);
-  if (count > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${count} bytes`);
+  if (count > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${count} bytes exceeds the key size limit`);
   return new Uint8Array(table.bytes.subarray(start, start + count));
 }

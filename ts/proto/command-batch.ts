@@ -1,6 +1,6 @@
-// CommandBatch: the writes of one client and turn, built in bulk.
+// Codec for CommandBatch, which holds the writes that one client made in one turn.
 //
-// A FlatBuffer of a fixed shape, so that a batch costs three copies and no builder. Offsets within the body:
+// The FlatBuffer has a fixed layout, so encoding a batch takes three copies and no builder. Offsets within the body:
 //
 // ```text
 // 0   root u32 = 20        24  session u64                    64  zero u32
@@ -18,6 +18,7 @@ import { u16At, u32At } from './integers.js';
 import { assertLittleEndian, ByteScratch, WordScratch } from './scratch.js';
 import { malformed, readI64, TableReader } from './table.js';
 
+/** Command kinds. proto/command.fbs describes each kind and each flag. */
 export const COMMAND = {
   put: 1,
   append: 2,
@@ -50,25 +51,25 @@ export const COMMAND = {
 export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, fenced: 16, wide: 32 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 
-/** No key is less. */
+/** The smallest valid key: a single zero byte. */
 export const FIRST_KEY: Uint8Array = new Uint8Array(1);
 
 const HEADERS_AT = 72;
 const SECRET_AT = 48;
 const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
-/** Of a batch without commands and data, frame header not included. */
+/** The size of an empty batch, without the frame header. */
 export const BATCH_BYTES_EMPTY = HEADERS_AT + 4;
 
 const TWO_32 = 0x1_0000_0000;
 const NO_BYTES = new Uint8Array(0);
 
-/** A place in a gathering batch: of a call, or to go back to. */
+/** A position in a `CommandBuffer`. It marks a boundary between calls, or a point to roll back to. */
 export interface Mark {
   readonly headers: number;
   readonly dataBytes: number;
 }
 
-/** Commands as they are called, until they become one or more frames. */
+/** Accumulates encoded commands until they are copied into one or more frames. */
 export class CommandScratch {
   readonly #words = new WordScratch(8 * HEADER_WORDS);
   readonly #data = new ByteScratch(1024);
@@ -77,7 +78,7 @@ export class CommandScratch {
     return this.#words.heldBytes + this.#data.heldBytes;
   }
 
-  /** Headers so far, parts of transactions included. */
+  /** The number of command headers, including those of sub-commands. */
   get headers(): number {
     return this.#words.length / HEADER_WORDS;
   }
@@ -86,15 +87,16 @@ export class CommandScratch {
     return this.#data.length;
   }
 
-  /** Size of the CommandBatch that these commands would make. */
+  /** The size of a CommandBatch that holds all buffered commands. */
   get batchBytes(): number {
     return BATCH_BYTES_EMPTY + this.#words.length * 4 + this.#data.length;
   }
 
   /**
-   * Appends one header and its bytes, which are copied.
+   * Appends one command header, and copies its key and value.
    *
-   * @param number - a safe integer; two's complement on the wire
+   * @param parts - The number of sub-commands that will follow.
+   * @param number - The command's numeric argument. A safe integer, encoded as two's complement.
    */
   add(kind: number, flags: number, parts: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
     const keyBytes = this.#data.append(key);
@@ -111,7 +113,7 @@ export class CommandScratch {
     this.#words.length = at + HEADER_WORDS;
   }
 
-  /** Key and value bytes of the header added last. */
+  /** Returns the key length of the most recently added command. */
   lastKeyBytes(): number {
     return this.#words.room(0)[this.#words.length - HEADER_WORDS + 1] ?? 0;
   }
@@ -124,7 +126,7 @@ export class CommandScratch {
     return { headers: this.headers, dataBytes: this.#data.length };
   }
 
-  /** Takes back what was added after the place. */
+  /** Discards everything that was added after the given position. */
   rollBack(headers: number, dataBytes: number): void {
     this.#words.length = headers * HEADER_WORDS;
     this.#data.length = dataBytes;
@@ -143,7 +145,10 @@ export class CommandScratch {
   }
 }
 
-/** A write frame whose header (request, deadline) and session numbers are still to be stamped. */
+/**
+ * Allocates a write frame and fills in its FlatBuffers layout. The caller must still copy in the commands and call
+ * `stampSession` and `stampRequest`.
+ */
 export function emptyWriteFrame(headers: number, dataBytes: number): Buffer {
   const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headers * COMMAND_HEADER_BYTES + dataBytes);
   const body = FRAME_HEADER_BYTES;
@@ -160,34 +165,38 @@ export function emptyWriteFrame(headers: number, dataBytes: number): Buffer {
 }
 
 function writeVtable(frame: Buffer, at: number): void {
-  // Its size, the table's, then session, sequence, acknowledged, secret, headers, data.
+  // The vtable size, the table size, then the offsets of session, sequence, acknowledged, secret, headers and data.
   const words = [16, 44, 4, 12, 20, 28, 36, 40];
   for (let i = 0; i < words.length; i++) frame.writeUInt16LE(words[i] ?? 0, at + 2 * i);
 }
 
-/** Where headers begin in a write frame, and where data begins when there are `headers` of them. */
+/** The offset of the first command header in a write frame. */
 export const WRITE_FRAME_HEADERS_AT = FRAME_HEADER_BYTES + HEADERS_AT;
 
 export function writeFrameDataAt(headers: number): number {
   return WRITE_FRAME_HEADERS_AT + headers * COMMAND_HEADER_BYTES + 4;
 }
 
-/** A session, and what proves that it is ours: 8 random bytes, not all of them zero. */
+/** A session id, and the secret that proves ownership of the session: 8 random bytes that are not all zero. */
 export interface SessionName {
-  /** The revision of its registration. */
+  /** The revision of the command that registered the session. */
   readonly id: number;
   readonly secret: Uint8Array;
 }
 
-/** What a session is registered with. `random`: for tests in virtual time; default: the generator of the operating system. */
+/**
+ * Generates the secret for a new session.
+ *
+ * @param random - A seeded generator, for simulations. Default: the operating system's generator.
+ */
 export function drawSecret(random?: Random): Uint8Array {
   const secret = random === undefined ? randomBytes(8) : Buffer.alloc(8);
   if (random !== undefined) for (const at of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_32), at);
-  secret[0] = (secret[0] ?? 0) | 1; // none is all zeros: that stands for no session
+  secret[0] = (secret[0] ?? 0) | 1; // an all-zero secret means "no session"
   return secret;
 }
 
-/** The place of the batch in its session: part of the body, equal in every copy that is ever sent. */
+/** Writes the session fields into the body. They must be identical in every retry of the batch. */
 export function stampSession(frame: Buffer, session: SessionName, sequence: number, acknowledged: number): void {
   putU64(frame, FRAME_HEADER_BYTES + 24, session.id);
   putU64(frame, FRAME_HEADER_BYTES + 32, sequence);
@@ -195,7 +204,7 @@ export function stampSession(frame: Buffer, session: SessionName, sequence: numb
   frame.set(session.secret, FRAME_HEADER_BYTES + SECRET_AT);
 }
 
-/** The header of a frame that is about to be sent: not part of the batch, new in every copy. */
+/** Writes the frame header. It is not part of the batch, and is rewritten for every retry. */
 export function stampRequest(
   frame: Uint8Array,
   kind: number,
@@ -206,7 +215,7 @@ export function stampRequest(
   writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
 }
 
-/** One command, as a write frame without a session. */
+/** Encodes a write frame that has one command and no session. */
 export function loneCommandFrame(
   group: number,
   kind: number,
@@ -222,23 +231,27 @@ export function loneCommandFrame(
   return frame;
 }
 
-/** The batch that registers a session. */
+/** Encodes the batch that registers a session. */
 export function registerFrame(secret: Uint8Array): Buffer {
   const frame = loneCommandFrame(DEFAULT_GROUP, COMMAND.register, NO_BYTES);
   frame.set(secret, FRAME_HEADER_BYTES + SECRET_AT);
   return frame;
 }
 
-/** What can be seen of a CommandBatch without looking at its commands. */
+/** The fields of a CommandBatch that can be read without decoding its commands. */
 export interface BatchHead {
   readonly session: number;
   readonly sequence: number;
   readonly acknowledged: number;
-  /** Headers, parts of transactions included. */
+  /** The number of command headers, including those of sub-commands. */
   readonly headers: number;
 }
 
-/** @throws ERAFT_BAD_REQUEST. Checks the frame of the batch alone: the commands are verified in Rust. */
+/**
+ * Decodes the summary of a batch. It validates only the outer table, because Rust validates the commands.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeBatchHead(body: Uint8Array): BatchHead {
   const table = new TableReader(body);
   const headers = table.vector(4, COMMAND_HEADER_BYTES).count;
@@ -246,12 +259,15 @@ export function decodeBatchHead(body: Uint8Array): BatchHead {
   return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headers };
 }
 
-/** What the session of the batch was registered with, as 16 hex digits. For tools and tests. */
+/** Returns the batch's session secret as 16 hex digits. Used by tools and tests. */
 export function decodeSecret(body: Uint8Array): string {
   return new TableReader(body).hex(3);
 }
 
-/** One header of a batch with its bytes (views of the body). */
+/**
+ * One command or sub-command. `key` and `value` share memory with the frame body. `parts` is the number of sub-commands
+ * that follow, and `number` is the numeric argument (see proto/command.fbs).
+ */
 export interface DecodedCommand {
   readonly kind: number;
   readonly flags: number;
@@ -261,7 +277,11 @@ export interface DecodedCommand {
   readonly number: number;
 }
 
-/** Every header of a batch, in order. @throws ERAFT_BAD_REQUEST when headers and data do not add up */
+/**
+ * Decodes all commands and sub-commands of a batch, in order.
+ *
+ * @throws ERAFT_BAD_REQUEST if the lengths in the headers do not match the data.
+ */
 export function decodeCommands(body: Uint8Array): DecodedCommand[] {
   const table = new TableReader(body);
   const headers = table.vector(4, COMMAND_HEADER_BYTES);
@@ -273,7 +293,7 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
     const h = headers.start + i * COMMAND_HEADER_BYTES;
     const keyEnd = at + u32At(table.bytes, h + 4);
     const valueEnd = keyEnd + u32At(table.bytes, h + 8);
-    if (valueEnd > end) throw malformed('command longer than the data');
+    if (valueEnd > end) throw malformed('a command extends past the end of the data');
     commands.push({
       kind: table.bytes[h] ?? 0,
       flags: table.bytes[h + 1] ?? 0,
@@ -284,7 +304,7 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
     });
     at = valueEnd;
   }
-  if (at !== end) throw malformed('data beyond the last command');
+  if (at !== end) throw malformed('trailing data after the last command');
   return commands;
 }
 

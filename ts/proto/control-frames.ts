@@ -1,4 +1,5 @@
-// The frames around the work: hello and welcome, leader, error, status, closing a view. Cold: built with FlatBuffers.
+// Codecs for the hello, welcome, leader, status, error and close-read-snapshot frames. They are not on the hot path, so
+// they use the FlatBuffers builder.
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode, errorCodeOf, type Outcome } from '../base/errors.js';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
@@ -10,10 +11,13 @@ const ENDPOINTS_BYTES_MAX = 64 * 1024;
 const MESSAGE_BYTES_MAX = 16 * 1024;
 const STATUS_BYTES_MAX = 4 * 1024 * 1024;
 
-/** Feature bits that a client may ask for. A welcome has those that the server knows. */
+/** A bit set of optional features. The hello requests them, and the welcome lists those that the node supports. */
 export type Features = bigint;
 export const FEATURE = {
-  /** Writes and reads of this connection are for this replica, if it leads their group: else they are refused at once, and neither passed on nor kept. */
+  /**
+   * The node serves this connection's reads and writes only if it leads their group. Otherwise it rejects them
+   * immediately, instead of forwarding or queueing them.
+   */
   direct: 1n,
 } as const;
 
@@ -21,9 +25,9 @@ export interface Hello {
   readonly versionMin: number;
   readonly versionMax: number;
   readonly features: Features;
-  /** The cluster id that the client expects (32 hexadecimal digits); empty: any. */
+  /** The cluster id that the client expects, as 32 hex digits. Empty to accept any cluster. */
   readonly cluster: string;
-  /** For logs: name and version of the client. */
+  /** The client's name and version, for logs. */
   readonly client: string;
 }
 
@@ -37,15 +41,15 @@ export interface Welcome {
   readonly valueBytesMax: number;
   readonly frameBytesMax: number;
   readonly batchCommandsMax: number;
-  /** Unanswered write frames that the replica takes from one connection, and as many read frames. */
+  /** The limit on pending write frames per connection. The same limit applies separately to read frames. */
   readonly inflightBatchesMax: number;
 }
 
-/** `id` 0: no leader is known. */
+/** A leader notification. `id` is the leader's node id, or zero if no leader is known. */
 export interface Leader {
   readonly id: number;
   readonly address: string;
-  /** Who says so is no member any more: its clients have to go. */
+  /** True if the sender was removed from the cluster, so that its clients must connect to another node. */
   readonly removed?: boolean;
 }
 
@@ -109,7 +113,7 @@ export function decodeWelcome(body: Uint8Array): Welcome {
   };
 }
 
-/** @param endpoints - where clients reach the members of the cluster: host:port,… */
+/** @param endpoints - The client addresses of all nodes, as comma-separated host:port pairs. */
 export function encodeLeader(leader: Leader, endpoints: string, group: number): Uint8Array {
   const b = new Builder(256);
   const others = b.createString(endpoints);
@@ -138,12 +142,12 @@ export function encodeCloseView(snapshot: number, group: number, request: number
   return frameOf(FRAME.closeView, group, request, 0, b.asUint8Array());
 }
 
-/** @returns the id of the view to release */
+/** Returns the id of the read snapshot to release. */
 export function decodeCloseView(body: Uint8Array): number {
   return new TableReader(body).u64(0);
 }
 
-/** `json`: a ClusterStatus, see status.ts. */
+/** @param json - A serialized `ClusterStatus` (see status.ts). */
 export function encodeStatusReply(json: string, group: number, request: number): Uint8Array {
   const b = new Builder(json.length + 64);
   const text = b.createString(json);
@@ -159,7 +163,7 @@ export function decodeStatusReply(body: Uint8Array): string {
 
 const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'unknown'];
 
-/** The error frame that answers `request`. A cause stays at home. */
+/** Encodes the error response to `request`. The error's `cause` is not sent. */
 export function encodeError(error: EraftError, group: number, request: number): Uint8Array {
   const b = new Builder(256);
   const message = b.createString(clipped(error.message));
@@ -178,8 +182,8 @@ export function encodeError(error: EraftError, group: number, request: number): 
 }
 
 /**
- * The error that a replica answered with. One that this version does not know becomes ERAFT_OUTCOME_UNKNOWN, or
- * ERAFT_BAD_REQUEST when the replica says that nothing was applied.
+ * Decodes an error response. An unknown error code becomes ERAFT_BAD_REQUEST if the node reports that nothing was
+ * applied, and ERAFT_OUTCOME_UNKNOWN otherwise.
  */
 export function decodeError(body: Uint8Array): EraftError {
   const table = new TableReader(body);
@@ -192,7 +196,7 @@ export function decodeError(body: Uint8Array): EraftError {
   const bytesMax = table.u64(6);
   const known = errorCodeOf(number);
   const code = codeThatFits(known, outcome);
-  return new EraftError(code, known === undefined ? `error ${number} of a newer replica: ${text}` : text, {
+  return new EraftError(code, known === undefined ? `unknown error code ${number} from a newer node: ${text}` : text, {
     outcome,
     leader: leader === 0 ? undefined : { id: leader, address },
     shard: table.u32(7) || undefined,
@@ -201,13 +205,13 @@ export function decodeError(body: Uint8Array): EraftError {
   });
 }
 
-/** An answer that says `unknown` is never turned into a code that promises `not-applied`. */
+/** Chooses the error code, so that an `unknown` outcome never gets a code that guarantees `not-applied`. */
 function codeThatFits(known: ErrorCode | undefined, outcome: Outcome | undefined): ErrorCode {
   if (known === undefined) return outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN';
   return outcome === 'unknown' && ERRORS[known].outcome === 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : known;
 }
 
-/** Cut to what a decoder accepts, whatever its text takes in UTF-8. */
+/** Truncates a message to the size that the decoder accepts, assuming the worst case of 3 UTF-8 bytes per code unit. */
 function clipped(message: string): string {
   return message.length * 3 <= MESSAGE_BYTES_MAX ? message : `${message.slice(0, MESSAGE_BYTES_MAX / 3 - 1)}…`;
 }

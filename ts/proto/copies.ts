@@ -1,25 +1,26 @@
-// Byte ranges of an answer as memory that outlives it.
+// Copies keys and values out of a response, so that they remain valid after its buffer is reused.
 import { copyOf } from './table.js';
 
-/** A range up to here may share its memory with its neighbours; a longer one never does. */
+/** Slices up to this size may share an ArrayBuffer with adjacent slices. Longer slices always get their own. */
 const SHARED_BYTES_MAX = 1024;
 const CHUNK_BYTES = 4 * 1024;
 
 /**
- * Copies ranges out of `bytes`, best in ascending order.
+ * Copies slices out of `bytes`. It is most efficient if they are requested in ascending order.
  *
- * An ArrayBuffer costs far more than the few bytes in it, so small ranges that lie together are views of one copy. That bounds
- * what a range keeps alive: `CHUNK_BYTES`, or exactly itself when it is longer than `SHARED_BYTES_MAX` or the last one.
+ * Allocating an ArrayBuffer costs far more than copying a few bytes, so adjacent small slices are views of one copied
+ * chunk. A small slice therefore keeps at most `CHUNK_BYTES` alive. A slice longer than `SHARED_BYTES_MAX` keeps only
+ * its own bytes alive.
  */
 export class Copies {
   readonly #bytes: Uint8Array;
   readonly #end: number;
-  /** What the chunk holds of `bytes`: [from, to). */
+  /** The current chunk is a copy of `bytes` from `#chunkStart` (inclusive) to `#chunkEnd` (exclusive). */
   #from = 0;
   #to = 0;
   #chunk: ArrayBuffer | undefined;
 
-  /** @param end - of the last range */
+  /** @param end - The offset at which the last slice ends. */
   constructor(bytes: Uint8Array, end: number) {
     this.#bytes = bytes;
     this.#end = end;

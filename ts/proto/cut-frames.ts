@@ -1,4 +1,5 @@
-// Cuts: several shards at one moment. Both frames hold JSON; keys are hexadecimal there, which sorts as they do.
+// Codecs for cross-shard snapshots, which are point-in-time views of several shards. Requests and replies are JSON.
+// Keys are hex strings, which sort in the same order as their bytes.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -9,11 +10,11 @@ import { malformed } from './table.js';
 
 export interface CutRange {
   readonly first: string;
-  /** Exclusive; empty: to the end. */
+  /** The exclusive end. Empty means unbounded. */
   readonly end: string;
 }
 
-/** A shard as it was at the cut, and the node that keeps its view. */
+/** A shard's key range at the time of the snapshot, and the node that has pinned its read snapshot. */
 export interface CutShard extends CutRange {
   readonly group: number;
   readonly node: number;
@@ -21,22 +22,22 @@ export interface CutShard extends CutRange {
 
 export interface Cut {
   readonly id: number;
-  /** Ascending. */
+  /** Sorted by key. */
   readonly shards: readonly CutShard[];
-  /** In the answer to a step: how many nodes have lately begun cuts there. */
+  /** Set in replies to a step: the number of nodes that recently started snapshots on the responding node. */
   readonly makers?: number;
 }
 
-/** Answers what has nothing to tell. */
+/** The reply to requests that return no data. */
 export const NO_CUT: Cut = { id: 0, shards: [] };
 
-/** What the node that makes a cut asks of those that lead its shards. */
+/** A step that a snapshot's coordinator sends to the leaders of its shards. */
 export type CutStep =
   | { readonly what: 'drain'; readonly id: number; readonly shards: readonly CutShard[] }
   | { readonly what: 'pin' | 'confirm' | 'keep' | 'drop'; readonly id: number };
 
 export type CutRequest =
-  /** `brief`: for one round of point reads. */
+  /** `isShortLived` marks a snapshot that serves only one round of point reads. */
   | { readonly what: 'open'; readonly ranges: readonly CutRange[]; readonly brief: boolean }
   | { readonly what: 'close'; readonly id: number; readonly brief: boolean }
   | { readonly what: 'look' }
@@ -48,7 +49,7 @@ export function keysOf({ first, end }: CutRange): { readonly first: Uint8Array; 
   return { first: Buffer.from(first, 'hex'), end: Buffer.from(end, 'hex') };
 }
 
-/** The one that has this key. @param shards - ascending */
+/** Returns the shard that contains `key`. `shards` must be sorted by key. */
 export function shardWith<S extends CutRange>(shards: readonly S[], key: string): S | undefined {
   let [from, to] = [0, shards.length];
   while (from < to) {
@@ -65,7 +66,7 @@ export const byFirst = (a: CutRange, b: CutRange): number => Number(a.first > b.
 const isKey: Check = (key) =>
   typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
 
-/** Ranges that hold keys, ascending and apart. */
+/** Returns a validator for a sorted list of non-empty, non-overlapping ranges. */
 function areRanges(more: Readonly<Record<string, Check>>): Check {
   const isList = isListOf(hasFields({ first: isKey, end: isKey, ...more }), LIMITS.readKeysMax);
   const isInPlace = ({ first, end }: CutRange, i: number, all: readonly CutRange[]): boolean =>
@@ -91,7 +92,7 @@ export function encodeCutRequest(request: CutRequest, group = DEFAULT_GROUP): Ui
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCutRequest(body: Uint8Array): CutRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (FORMS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('a request about a cut');
+  if (FORMS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('invalid cross-shard snapshot request');
   return requestOf(request as CutRequest);
 }
 
@@ -104,11 +105,11 @@ export function encodeCut(cut: Cut, group: number, request: number): Uint8Array 
 export function decodeCut(body: Uint8Array): Cut {
   const cut = decodeJson(body, LIMITS.clientFrameBytesMax);
   const { makers } = cut as Cut;
-  if (!isCut(cut) || !isAbsentOr(isCount)(makers)) throw malformed('a cut');
+  if (!isCut(cut) || !isAbsentOr(isCount)(makers)) throw malformed('invalid cross-shard snapshot reply');
   return { ...cutOf(cut as Cut), ...(makers !== undefined && { makers }) };
 }
 
-/** With the fields that were checked, and no others: parts of it are kept, and sent on to other nodes. */
+/** Copies only the validated fields, because parts of the request are retained and sent to other nodes. */
 function requestOf(asked: CutRequest): CutRequest {
   switch (asked.what) {
     case 'open':
@@ -131,6 +132,6 @@ function cutOf({ id, shards }: Cut): Cut {
 function fitting(frame: Uint8Array): Uint8Array {
   const details = { bytes: frame.length, bytesMax: LIMITS.clientFrameBytesMax };
   if (details.bytes <= details.bytesMax) return frame;
-  const why = 'the bounds of these shards are too long for one message: read fewer shards at one moment';
+  const why = 'the shard boundaries of this cross-shard snapshot do not fit in one frame. Read fewer shards at a time';
   throw new EraftError('ERAFT_FRAME_TOO_LARGE', why, details);
 }

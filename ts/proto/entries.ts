@@ -1,4 +1,4 @@
-// Entries in answers: those of a ReadResult and of a ScanPage, read in one pass.
+// Reads the entries of a ReadResult or a ScanPage in one pass.
 
 import type { OwnBytes } from '../base/bytes.js';
 import { Copies } from './copies.js';
@@ -11,8 +11,8 @@ const LEFT_OUT = 0x4000_0000;
 const KEY_LENGTH = 0x3fff_ffff;
 
 /**
- * A cursor over checked entries: `next()` first, then the fields of the current one. Bytes handed out are copies, small ones
- * in a common buffer (copies.ts).
+ * A cursor over entries, which the constructor validates. Call `next()` before reading the fields of an entry. Returned
+ * keys and values are copies, and small ones share a buffer (see `SliceCopier`).
  */
 export class EntryReader {
   readonly count: number;
@@ -24,10 +24,14 @@ export class EntryReader {
   #valueBytes = 0;
   #keyAt: number;
   #dataAt: number;
-  /** Some value is not here. */
+  /** True if at least one value was omitted because the response would have been too large. */
   leavesOut = false;
 
-  /** @param slot - of the vector of entries; the data follow in the next slot. @throws ERAFT_BAD_REQUEST */
+  /**
+   * @param slot - The table slot of the entry vector. The data vector is in the next slot.
+   * @param hasKeys - True for a scan page, whose entries include their keys.
+   * @throws ERAFT_BAD_REQUEST
+   */
   constructor(table: TableReader, slot: number, keys: boolean) {
     this.#table = table;
     this.#entries = table.vector(slot, ENTRY_BYTES);
@@ -48,17 +52,17 @@ export class EntryReader {
       const word = u32At(body, at + 4);
       const present = (word & PRESENT) !== 0;
       const keyBytes = word & KEY_LENGTH;
-      if (!present && (word !== 0 || valueBytes !== 0)) throw malformed('bytes of an absent entry');
-      if (keys ? !present || keyBytes === 0 || (word & LEFT_OUT) !== 0 : keyBytes !== 0) throw malformed('entry');
+      if (!present && (word !== 0 || valueBytes !== 0)) throw malformed('an absent entry has flags or a nonzero length');
+      if (keys ? !present || keyBytes === 0 || (word & LEFT_OUT) !== 0 : keyBytes !== 0) throw malformed('invalid entry header');
       if ((word & LEFT_OUT) === 0) bytes += valueBytes;
       else this.leavesOut = true;
       bytes += keyBytes;
       readU64(body, at + 8);
     }
-    if (bytes !== dataBytes) throw malformed('entries and data differ');
+    if (bytes !== dataBytes) throw malformed('the entry lengths do not match the data length');
   }
 
-  /** Goes to the next entry. @returns false behind the last one */
+  /** Advances to the next entry. Returns false if there is none. */
   next(): boolean {
     if (this.#next === this.count) return false;
     const at = this.#entries.start + this.#next * ENTRY_BYTES;
@@ -70,17 +74,19 @@ export class EntryReader {
     return true;
   }
 
-  /** How many entries lie behind, the current one included. */
+  /** The number of entries consumed so far, including the current one. */
   get position(): number {
     return this.#next;
   }
 
-  /** Goes on by `count` entries. */
   skip(count: number): void {
     for (let i = 0; i < count; i++) this.next();
   }
 
-  /** Bytes of all values of the next `count` entries if one of them is left out, else 0. Goes nowhere. */
+  /**
+   * Returns the total value size of the next `count` entries if any of their values was omitted, and zero otherwise.
+   * Does not advance the cursor.
+   */
   peekLeftOut(count: number): number {
     let bytes = 0;
     let missing = false;
@@ -96,7 +102,7 @@ export class EntryReader {
     return (this.#word & PRESENT) !== 0;
   }
 
-  /** The value is not here: the answer would have been too large. */
+  /** True if the value was omitted because the response would have been too large. */
   get leftOut(): boolean {
     return (this.#word & LEFT_OUT) !== 0;
   }

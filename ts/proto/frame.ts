@@ -1,80 +1,86 @@
-// ts/proto: what travels between processes, as bytes: codecs of frames, batches, results, pages.
+// The header that all client frames share, and the frame kinds.
 //
-// In:   plain values and byte ranges. Out: whole frames, or cursors over a checked body.
-// Not:  sockets, retries, meaning. A decoder answers bad bytes with one EraftError (ERAFT_BAD_REQUEST) and nothing else.
-// May import: ts/base, types and constants of ts/raft, ./generated (made by `npm run proto`, never edited).
-// Start here, then control-frames.ts, command-batch.ts and result-batch.ts. The prose is docs/protocol.md.
+// ts/proto contains the codecs for everything that processes exchange. Encoders return whole frames. Decoders return
+// plain values or cursors over a validated body, and throw only ERAFT_BAD_REQUEST for invalid input. The module has no
+// sockets, retries or request handling. It may import ts/base, the types and constants of ts/raft, and ./generated,
+// which `npm run proto` writes.
+//
+// Read this file first, then control-frames.ts, command-batch.ts and result-batch.ts. docs/protocol.md specifies the
+// protocol.
 import { putU32, u32At } from './integers.js';
 import { malformed } from './table.js';
 
 export const FRAME_HEADER_BYTES = 16;
 
-/** Where a store begins: with all keys in one group. Frames that are not about keys name it, too. */
+/**
+ * The meta group, which holds all keys until the first split. Frames that do not address keys use this group id too.
+ */
 export const DEFAULT_GROUP = 1;
 
 export const PROTOCOL_VERSION_MIN = 1;
 export const PROTOCOL_VERSION_MAX = 1;
 
-/** Kinds of frames: below 128 from client to server, above it the answers. Body in brackets. */
+/** Frame kinds. Clients send the kinds below 128, and nodes send the others. Each comment names the body's table. */
 export const FRAME = {
   hello: 1, // Hello
   write: 2, // CommandBatch
   read: 3, // ReadBatch
   scan: 4, // ScanRequest
   status: 5, // empty
-  closeView: 6, // CloseView
+  closeView: 6, // CloseReadSnapshot
   backup: 8, // BackupRequest
   compact: 9, // CompactRequest
-  members: 10, // Members
+  members: 10, // JsonBody
   shards: 11, // empty
-  placement: 12, // Members
+  placement: 12, // JsonBody
   watch: 13, // ChangeRequest
-  users: 14, // Members
-  cut: 15, // Members
+  users: 14, // JsonBody
+  cut: 15, // JsonBody
   welcome: 129, // Welcome
   written: 130, // ResultBatch
   values: 131, // ReadResult
   page: 132, // ScanPage
   statusReply: 133, // StatusReply
   viewClosed: 134, // empty
-  leader: 135, // Leader; unasked, request 0
+  leader: 135, // Leader; unsolicited
   backupPart: 136, // BackupReply
   compacted: 137, // CompactReply
-  membersReply: 138, // Members
+  membersReply: 138, // JsonBody
   shardMap: 139, // ShardMap
-  configuration: 140, // Members
+  configuration: 140, // JsonBody
   changes: 141, // ChangePage
-  usersReply: 142, // Members
-  cutReply: 143, // Members
+  usersReply: 142, // JsonBody
+  cutReply: 143, // JsonBody
   error: 255, // ErrorReply
 } as const;
 
-/** The head of every frame: one WebSocket message, or one call of a local link. */
+/** The header of a frame. A frame is one WebSocket message, or one call on the in-process transport. */
 export interface FrameHeader {
   readonly kind: number;
   readonly group: number;
-  /** Chosen by the client, repeated in the answer. 0: unasked. */
+  /** An id that the client chooses and the response repeats. Zero in unsolicited frames. */
   readonly request: number;
-  /** How long the client will wait, counted from receipt. 0 in answers. */
+  /** How long the client will wait, measured from receipt. Zero in responses. */
   readonly deadlineMs: number;
 }
 
 /**
- * Reads the head of a frame.
+ * Decodes the header of a frame.
  *
  * ```text
- * 0      1           4       8         12            16
- * | kind | neighbour | group | request | deadline_ms | body …
+ * 0      1          4       8         12            16
+ * | kind | neighbor | group | request | deadline_ms | body …
  * ```
- * @throws ERAFT_BAD_REQUEST when it is too short
+ *
+ * @throws ERAFT_BAD_REQUEST if the frame is shorter than a header.
  */
 export function readFrameHeader(frame: Uint8Array): FrameHeader {
-  if (frame.length < FRAME_HEADER_BYTES) throw malformed(`${frame.length} bytes, the header alone has 16`);
+  if (frame.length < FRAME_HEADER_BYTES) throw malformed(`the frame has ${frame.length} bytes, but its header needs 16`);
   const kind = frame[0] ?? 0;
   return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) };
 }
 
-/** Fills `frame[at .. at + 16)`. */
+/** Writes the 16-byte header at `offset`. */
 export function writeFrameHeader(
   frame: Uint8Array,
   at: number,
@@ -92,17 +98,20 @@ export function writeFrameHeader(
   putU32(frame, at + 12, deadlineMs);
 }
 
-/** The request number alone. */
+/** Returns the request id without decoding the rest of the header. */
 export function requestOf(frame: Uint8Array): number {
   return u32At(frame, 8);
 }
 
-/** Where the sender of a request believes that the shard ends: the group that follows it, or its own if none does. 0: not said. */
+/**
+ * Returns the group that follows the request's shard in the sender's shard map, which lets a node detect a stale route.
+ * It is the shard's own group for the last shard, and zero if the sender did not set it.
+ */
 export function neighbourOf(frame: Uint8Array): number {
   return u32At(frame, 0) >>> 8;
 }
 
-/** Adds that to a header. A group that does not fit into three bytes is left out. */
+/** Sets the header's neighbor field (see `readNeighbor`). Does nothing if the group id does not fit in three bytes. */
 export function stampNeighbour(frame: Uint8Array, neighbour: number): void {
   if (neighbour > 0xff_ffff) return;
   frame[1] = neighbour;
@@ -110,12 +119,12 @@ export function stampNeighbour(frame: Uint8Array, neighbour: number): void {
   frame[3] = neighbour >>> 16;
 }
 
-/** The body of a frame, a view. */
+/** Returns the body of a frame without copying it. */
 export function frameBody(frame: Uint8Array): Uint8Array {
   return new Uint8Array(frame.buffer, frame.byteOffset + FRAME_HEADER_BYTES, frame.length - FRAME_HEADER_BYTES);
 }
 
-/** A whole frame around `body`, which is copied. */
+/** Returns a new frame with a header and a copy of `body`. */
 export function frameOf(
   kind: number,
   group: number,

@@ -1,4 +1,5 @@
-// What the hosts of two nodes tell each other of groups, besides Raft's messages and snapshots: JSON in a frame, since it is rare.
+// Codec for control messages, which nodes exchange about groups outside the Raft protocol. They are infrequent, so they
+// are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
 
 import { UINT32_MAX } from '../base/limits.js';
 import { type Check, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
@@ -6,37 +7,40 @@ import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table.js';
 
-/** What is known of a shard. */
+/** A shard's key range, members and leader, as one node knows them. */
 export interface ShardFacts {
   readonly group: number;
-  /** Its keys, from `start` on that are less than `end`; each code unit is a byte. '': from the first of all, to the last. */
+  /** The key range [start, end), as latin1 strings with one code unit per byte. An empty bound means unbounded. */
   readonly start: string;
   readonly end: string;
-  /** Its rows are the cluster's own. */
+  /** True if the shard holds system keys instead of client keys. */
   readonly system: boolean;
-  /** Nodes that vote in it, and those that are to. */
+  /** The ids of the nodes that have a voter. */
   readonly nodes: readonly number[];
   readonly learners: readonly number[];
-  /** The index of the record that names its members. */
+  /** The log index of the configuration entry that defines these members. */
   readonly conf: number;
-  /** The last node that is known to have led it, and in which term. 0: none. */
+  /** The last known leader's node id, or zero if none is known. It led in `term`. */
   readonly leader: number;
   readonly term: number;
-  /** It leads no more, and nobody else has in this term. */
+  /** True if that leader has stepped down, so that the shard has no leader in `term`. */
   readonly over: boolean;
-  /** On disk, about, when the log was applied up to `index`. */
+  /** The approximate size on disk, measured at applied index `index`. */
   readonly bytes: number;
   readonly index: number;
-  /** The first group has none. */
+  /** The split that created the shard. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
 }
 
 export type GroupWord =
-  /** Somebody leads a group, and speaks to a replica that is not here. */
+  /** To a leader: the sender received a Raft message for a replica that it does not have. */
   | { readonly what: 'absent'; readonly group: number }
-  /** It is here now, and has got nothing yet. */
+  /** To a leader: the sender has created the replica, which is still empty. */
   | { readonly what: 'here'; readonly group: number }
-  /** That node is to have this replica, which `votes` or learns. `conf`: the members as of record `index`, in base64; `start`: its first key, as of a shard. */
+  /**
+   * Asks the receiver to create a replica. `conf` is the base64-encoded configuration at log index `index`, and `start`
+   * is the shard's start key.
+   */
   | {
       readonly what: 'summons';
       readonly group: number;
@@ -46,27 +50,34 @@ export type GroupWord =
       readonly conf: string;
       readonly start: string;
     }
-  /** This replica, and all of the group with lower ids on its node, are members no more. */
+  /** This replica was removed from the group, as were all earlier replicas of the group on the same node. */
   | { readonly what: 'gone'; readonly group: number; readonly replica: number }
-  /** Is it one? */
+  /** Asks whether this replica is still a member of the group. */
   | { readonly what: 'whether'; readonly group: number; readonly replica: number }
-  /** It has forgotten what it promised, and does nothing any more: the group is to go on without it. */
+  /** This replica has lost its durable state and has stopped. The group must continue without it. */
   | { readonly what: 'lost'; readonly group: number; readonly replica: number }
-  /** A leader has nothing to do, and all that its log holds up to `index` is committed: shall the group rest? The answer: it does here. */
+  /** An idle leader, whose log is committed up to `index`, asks a follower to quiesce. The follower confirms it. */
   | { readonly what: 'rest' | 'rests'; readonly group: number; readonly term: number; readonly index: number }
-  /** To its leader: a follower rests no more, as somebody stands for election. It needs heartbeats again. */
+  /** To a leader: a follower has unquiesced because of an election, and needs heartbeats again. */
   | { readonly what: 'woken'; readonly group: number }
   | ({ readonly what: 'shard' } & ShardFacts)
   /**
-   * Sums of what is known of all shards (ts/cluster/digest.ts); `group` is the one that all nodes belong to. One sum: that of all. Who has another
-   * one answers with those of its parts, and is told all that is known of the parts that differ.
+   * Anti-entropy: hash sums over the sender's shard map (ts/cluster/digest.ts). `group` is the meta group. A single sum
+   * covers the whole map. If it differs, the receiver replies with one sum per bucket, and is then sent the descriptors
+   * of the buckets that differ.
    */
   | { readonly what: 'known'; readonly group: number; readonly sums: readonly number[] }
-  /** The sender cannot reach so many of the nodes that record `conf` names (ts/host/peers/reach.ts); `group` is the one that all nodes belong to. */
+  /**
+   * The number of nodes that the sender cannot reach, among the members of the configuration at log index `conf`
+   * (ts/host/peers/reach.ts). `group` is the meta group.
+   */
   | { readonly what: 'misses'; readonly group: number; readonly conf: number; readonly count: number }
-  /** The sender hears nothing from the receiver: that one is to connect anew. */
+  /** The sender receives nothing from the receiver, which must reconnect. */
   | { readonly what: 'unheard'; readonly group: number }
-  /** To who leads it: the keys from `key` on are to live in group `id`; with `end`, only if its keys still end there. */
+  /**
+   * To a leader: move the keys from `key` upwards to the new group `id`. If `end` is set, split only if the shard still
+   * ends there.
+   */
   | {
       readonly what: 'split';
       readonly group: number;
@@ -75,12 +86,14 @@ export type GroupWord =
       readonly end?: string | undefined;
       readonly origin?: ShardOrigin;
     }
-  /** To who leads it: it is to live on these nodes, and nowhere else, if `conf` still names its members. */
+  /**
+   * To a leader: place the shard on exactly these nodes, provided that its configuration is still the one at log index
+   * `conf`.
+   */
   | { readonly what: 'place'; readonly group: number; readonly nodes: readonly number[]; readonly conf: number }
-  /** To who leads it: that node is to lead it. */
+  /** To a leader: transfer leadership to this node. */
   | { readonly what: 'lead'; readonly group: number; readonly node: number };
 
-/** Of one frame. */
 const WORDS_MAX = 4_096;
 const FRAME_BYTES = 1024 * 1024;
 const CONF_LENGTH_MAX = 96 * 1024;
@@ -88,7 +101,7 @@ const KEY_LENGTH_MAX = 4_096;
 const NODES_MAX = 128;
 const SUMS_MAX = 256;
 
-/** Whole frames: as many as it takes, and one without words if there are none. */
+/** Encodes messages into as many frames as needed. An empty list produces one empty frame. */
 export function encodeGroupWords(words: readonly GroupWord[]): readonly Uint8Array[] {
   const frames: Uint8Array[] = [];
   let texts: string[] = [];
@@ -113,15 +126,15 @@ function frameOf(texts: readonly string[]): Uint8Array {
   return sealPeerFrame(frame, PEER_FRAME.groupWords, 0);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeGroupWords(head: Uint8Array): readonly GroupWord[] {
   let words: unknown;
   try {
     words = JSON.parse(Buffer.from(head.buffer, head.byteOffset, head.length).toString());
   } catch {
-    throw malformed('words on groups that are no JSON');
+    throw malformed('the control messages are not valid JSON');
   }
-  if (!Array.isArray(words) || words.length > WORDS_MAX || !words.every(isWord)) throw malformed('words on groups');
+  if (!Array.isArray(words) || words.length > WORDS_MAX || !words.every(isWord)) throw malformed('invalid control messages');
   return words;
 }
 

@@ -1,4 +1,5 @@
-// Little-endian integers in bytes. To make a DataView costs more than all that is read of a small frame. Bounds are the caller's to check.
+// Reads and writes little-endian integers without a DataView, which costs more to create than a small frame costs to
+// decode. The caller must check bounds.
 
 export function u16At(bytes: Uint8Array, at: number): number {
   return (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);

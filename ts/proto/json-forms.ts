@@ -1,4 +1,4 @@
-// Whether JSON of another process has the form that its type promises. Fields that are not named may be anything.
+// Validators that check whether JSON from another process matches its declared type. Unlisted fields are ignored.
 
 export type Check = (value: unknown) => boolean;
 

@@ -1,10 +1,10 @@
-// Frames whose body is one JSON object: for what is rare, and has many kinds of fields.
+// Codec for frames whose body is one JSON object. They carry infrequent requests that have many variants.
 import { Builder } from 'flatbuffers';
 import { frameOf } from './frame.js';
 import { Members } from './generated/client/members.js';
 import { malformed, TableReader } from './table.js';
 
-/** The whole frame. */
+/** Encodes a whole frame whose body is `content`. */
 export function encodeJson(content: object, kind: number, group: number, request: number): Uint8Array {
   const b = new Builder(512);
   const json = b.createString(JSON.stringify(content));
@@ -14,14 +14,14 @@ export function encodeJson(content: object, kind: number, group: number, request
   return frameOf(kind, group, request, 0, b.asUint8Array());
 }
 
-/** @throws ERAFT_BAD_REQUEST when it is no object, or is longer than `bytesMax` */
+/** @throws ERAFT_BAD_REQUEST if the body is not a JSON object, or is longer than `bytesMax`. */
 export function decodeJson(body: Uint8Array, bytesMax: number): object {
   const json = new TableReader(body).string(0, bytesMax);
   try {
     const content: unknown = JSON.parse(json);
     if (typeof content === 'object' && content !== null) return content;
   } catch {
-    // told below
+    // Fall through to the error below.
   }
-  throw malformed('no JSON object');
+  throw malformed('the body is not a JSON object');
 }

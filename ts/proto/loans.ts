@@ -1,5 +1,6 @@
-// The steps by which one group lends keys to another. Entries and changes travel as parcels, of which only the head is read here
-// (native/core/src/store/loans/parcel.rs). Keys and names are strings with a code unit for each byte: they compare as the bytes do.
+// Helpers for the two-phase commit steps of cross-shard transactions. Read sets and write sets travel as payloads that
+// Rust encodes (native/core/src/store/loans/parcel.rs), and only their header is decoded here. Keys and lock names are
+// latin1 strings, which compare in the same order as their bytes.
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
 import { malformed, TableReader } from './table.js';
@@ -8,13 +9,20 @@ const NAME_BYTES = 16;
 const COUNT_AT = 24;
 const PARCEL_HEAD_BYTES = 28;
 const WISH_HEAD_BYTES = 3;
-/** Of one lend. What is left is asked for next. */
+/** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const WISHES_BYTES_MAX = 1024 * 1024;
 
-/** What the owner's leader does when keys are taken: refuses, lets it wait its turn, or takes it for the rest of a loan that has its turn. */
+/**
+ * Selects what the participant's leader does if a prepare step conflicts with other locks. `tryLock` rejects the step,
+ * and `wait` queues it. `continuation` bypasses the queue, because it adds keys to a lock that was already granted.
+ */
 export const LEND = { atOnce: 0, inTurn: 1, rest: 2 } as const;
 
-/** Its first command tells: the state machine takes no mixtures. @throws ERAFT_BAD_REQUEST */
+/**
+ * Classifies a batch by its first command. That suffices because the state machine rejects mixed batches.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeBatchKind(body: Uint8Array): 'plain' | 'wide' | 'loan' {
   const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
   if (count === 0) return 'plain';
@@ -23,7 +31,11 @@ export function decodeBatchKind(body: Uint8Array): 'plain' | 'wide' | 'loan' {
   return ((body[start + 1] ?? 0) & COMMAND_FLAG.wide) === 0 ? 'plain' : 'wide';
 }
 
-/** The keys of a batch, each with whether a command looks at its entry. @throws ERAFT_BAD_REQUEST */
+/**
+ * Maps each key of a batch to whether any command reads its current entry.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
   const keys = new Map<string, boolean>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
@@ -37,7 +49,10 @@ export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
   return keys;
 }
 
-/** The value of a lend, for the first of these keys. They ascend. */
+/**
+ * Encodes the value of a prepare step, with as many of the sorted `keys` as fit. Each key is encoded as | needs value
+ * u8 | length u16 | key |.
+ */
 export function encodeWishes(keys: readonly string[], withEntry: (key: string) => boolean): Buffer {
   let text = '';
   for (const key of keys) {
@@ -57,14 +72,19 @@ export function decodeWishes(value: Uint8Array): string[] {
   return keys;
 }
 
-/** `count`: on the way out, of its keys; on the way back, of the parcels behind it. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the lock's name and a count. In a read set, `count` is the number of keys. In a write set, it is the number
+ * of payloads that follow this one.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeParcelHead(parcel: Uint8Array): { readonly name: string; readonly count: number } {
-  if (parcel.length < PARCEL_HEAD_BYTES) throw malformed('a parcel without its head');
+  if (parcel.length < PARCEL_HEAD_BYTES) throw malformed('truncated transaction payload header');
   const count = new DataView(parcel.buffer, parcel.byteOffset).getUint32(COUNT_AT, true);
   return { name: toLatin1(parcel.subarray(0, NAME_BYTES)), count };
 }
 
-/** Ends a loan without changes. */
+/** Returns a write set that releases the lock `name` without changing any key. */
 export function emptyParcel(name: string): Buffer {
   return Buffer.concat([fromLatin1(name)], PARCEL_HEAD_BYTES);
 }

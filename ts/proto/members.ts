@@ -1,4 +1,5 @@
-// What is asked of the members of a cluster, and who they are: JSON in a frame, since it is rare. docs/protocol.md describes each field.
+// Codecs for membership requests and their replies. They are infrequent, so they are encoded as JSON. docs/protocol.md
+// describes each field.
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
@@ -9,67 +10,77 @@ import { decodeJson, encodeJson } from './json-frames.js';
 import { areChosenLimits, chosenOf, type SplitLimits } from './splitting.js';
 import { malformed } from './table.js';
 
-/** What a cluster replicates: keys and values, or a state machine of its user. */
+/** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
 export type ClusterKind = 'store' | 'engine';
 
-/** What somebody asks of the members of a group. Each may be asked again: what is so already is done. */
+/** A change to the meta group's configuration. Every change is idempotent, so it can be retried. */
 export type Change =
-  /** A replica with this data folder and version of eraft is to belong to it; it listens for others at `address`. */
+  /** Adds a node with the directory id `uid` and the peer address `address`. */
   | ({
       readonly what: 'join';
       readonly uid: string;
       readonly address: string;
-      /** The id that its certificate names: it gets this one or none. */
+      /** The node id in the joining node's TLS certificate. The node joins with this id or not at all. */
       readonly id?: number;
-      /** It was told its id before: if it is not known any more, it does not get another one. */
+      /**
+       * True if the node was already assigned an id. If it has been removed since, it is rejected instead of getting a
+       * new id.
+       */
       readonly again?: boolean;
-      /** Of the cluster that it expects. Default 'store'. */
+      /** The kind of cluster that the node expects. Default: `'store'`. */
       readonly kind?: ClusterKind;
     } & BuildInfo)
   | { readonly what: 'remove'; readonly id: number }
-  /** `by` takes the place of `id`. */
+  /** Replaces node `id` with node `by`. */
   | { readonly what: 'replace'; readonly id: number; readonly by: number }
-  /** So many are to vote. */
+  /** Sets the target number of voters. */
   | { readonly what: 'voters'; readonly count: number }
-  /** Shards are to split by themselves over these. One that is not named stays. */
+  /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
   | ({ readonly what: 'limits' } & Partial<SplitLimits>);
 
 export type MembersRequest =
   | Change
   | { readonly what: 'list' }
-  /** This one is to lead. */
+  /** Transfers leadership to node `id`. */
   | { readonly what: 'lead'; readonly id: number };
 
-/** A replica that belongs to a cluster, as its leader sees it. */
+/** A node of the cluster, as the leader sees it. */
 export interface NodeInfo {
+  /** The node id. */
   readonly id: number;
-  /** Of its data folder, 16 hex digits; null: it has never run. */
+  /** The id of the node's data directory, as 16 hex digits. Null if the node has never run. */
   readonly uid: string | null;
-  /** `learner`: it gets all data, and neither votes nor counts. `leaving`: it is being removed. */
+  /**
+   * A `voter` counts towards the quorum. A `learner` receives all data, but does not vote or count towards the quorum.
+   * A `leaving` node is being removed.
+   */
   readonly role: 'voter' | 'learner' | 'leaving';
-  /** Where clients reach it, and where other replicas do: host:port; '' while that is not known. */
+  /** The address for clients, as host:port. Empty if it is not known yet. */
   readonly address: string;
+  /** The address for other nodes, as host:port. Empty if it is not known yet. */
   readonly peerAddress: string;
+  /** Whether the leader is connected to this node. */
   readonly connected: boolean;
+  /** Whether this node is the leader. */
   readonly leader: boolean;
 }
 
 export interface MembersReply {
   readonly cluster: string;
-  /** Who may connect with its replicas says this: 32 hex digits. */
+  /** The bootstrap id, as 32 hex digits. A joining node must present it in its peer handshake. */
   readonly founders: string;
-  /** Of the record that names these members. */
+  /** The log index of the configuration entry that defines these members. */
   readonly index: number;
   readonly nextId: number;
-  /** So many are to vote, if there are as many. */
+  /** The target number of voters. */
   readonly voters: number;
   readonly level: FeatureLevel;
-  /** Those that somebody has chosen. */
+  /** The split limits that an operator has set. */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   readonly nodes: readonly NodeInfo[];
 }
 
-/** host:port, with a port that can be dialled. */
+/** Matches host:port with a nonzero port. */
 const ADDRESS = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
 const VERSION = /^[\w.+-]{1,64}$/;
 const UID = /^[0-9a-f]{16}$/;
@@ -95,12 +106,16 @@ const isReply = hasFields({
   nodes: isListOf(isNode),
 });
 
-/** @param token - of who joins at the port of the replicas, where no header can carry it */
+/** @param token - The access token of a node that joins through the peer port, which has no HTTP header to carry it. */
 export function encodeMembersRequest(request: MembersRequest, token?: string): Uint8Array {
   return encodeJson({ ...request, token }, FRAME.members, 1, 0);
 }
 
-/** It is no part of the decoded request, which is logged. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the access token of a request. It is decoded separately because the decoded request is logged.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function tokenOfMembersRequest(body: Uint8Array): string | undefined {
   const { token } = decodeJson(body, JSON_BYTES_MAX) as { readonly token?: unknown };
   return typeof token === 'string' ? token : undefined;
@@ -116,7 +131,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
   const whole = (name: string, most: number): number => {
     const value = asked[name];
     if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= most) return value;
-    throw malformed(`${name} is no whole number from 1 to ${most}`);
+    throw malformed(`${name} must be an integer from 1 to ${most}`);
   };
   switch (asked.what) {
     case 'list':
@@ -143,9 +158,9 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
       return { what: 'voters', count: whole('count', VOTERS_MAX) };
     case 'limits':
       if (areChosenLimits(asked)) return { what: 'limits', ...chosenOf(asked) };
-      throw malformed('limits that are neither whole numbers nor null');
+      throw malformed('each split limit must be a positive integer or null');
     default:
-      throw malformed('nothing that could be asked of members');
+      throw malformed('unknown membership request type');
   }
 }
 
@@ -153,10 +168,10 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
 export function decodeMembersReply(body: Uint8Array): MembersReply {
   const reply = decodeJson(body, JSON_BYTES_MAX) as MembersReply;
   if (isReply(reply)) return reply;
-  throw malformed('members that are none');
+  throw malformed('invalid membership reply');
 }
 
 function text(value: unknown, form: RegExp): string {
   if (typeof value === 'string' && form.test(value)) return value;
-  throw malformed('a text in another form');
+  throw malformed('the join request has an invalid uid, address or version');
 }

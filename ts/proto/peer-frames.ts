@@ -1,13 +1,15 @@
-// The frames between replicas (proto/peer.fbs): prefix, Raft messages, forwarded client frames. The rest: peer-hello.ts and
-// snapshot-frames.ts.
+// Codecs for the frames between nodes (proto/peer.fbs): the frame prefix, Raft messages and forwarded client frames.
+// The other frames are in peer-hello.ts and snapshot-frames.ts.
 //
 // ```text
-// 0        4             8          12     13        14     16       20           24
-// | length | head_length | body_crc | kind | version | zero | number | prefix_crc | head … | tail … |
+// 0        4             8          12     13        14     16         20           24
+// | length | head_length | body_crc | kind | version | zero | sequence | prefix_crc | head … | tail … |
 // ```
-// Little-endian. `length` counts head and tail. `number` counts the frames of the connection, from 0. Checksums are CRC-32:
-// `prefix_crc` of the 20 bytes before it, `body_crc` of head and tail. Log records and snapshot chunks have their own
-// checksums, which their receiver verifies anyhow: a tail of these is left out of `body_crc`, so that no bulk is read twice.
+//
+// Integers are little-endian. `length` is the size of head and tail. `sequence` numbers the frames of a connection,
+// from 0. Both checksums are CRC-32: `prefix_crc` covers the preceding 20 bytes, and `body_crc` covers head and tail.
+// Log records and snapshot chunks have their own checksums, which the receiver verifies, so `body_crc` excludes those
+// tails to avoid reading bulk data twice.
 
 import { crc32 } from 'node:zlib';
 import type { OwnBytes } from '../base/bytes.js';
@@ -35,7 +37,7 @@ export const PEER_FRAME = {
 const BODY_CRC_AT = 8;
 const NUMBER_AT = 16;
 const PREFIX_CRC_AT = 20;
-/** Their tails have checksums of their own. */
+/** The frame kinds whose tails have their own checksums. */
 const CHECKED_TAILS: ReadonlySet<number> = new Set([PEER_FRAME.raft, PEER_FRAME.snapshotChunk]);
 
 export interface PeerPrefix {
@@ -43,31 +45,35 @@ export interface PeerPrefix {
   readonly headLength: number;
   readonly bodyCrc: number;
   readonly kind: number;
-  /** Which frame of its connection it is. */
+  /** The frame's sequence number on its connection. */
   readonly number: number;
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST before a single byte of the frame has to be held, or a length is believed */
+/**
+ * Decodes and validates a prefix, so that a corrupt length is rejected before any memory is allocated for the frame.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function readPeerPrefix(bytes: Uint8Array, at: number, frameBytesMax: number): PeerPrefix {
   const version = bytes[at + 13] ?? 0;
-  if (version !== PEER_VERSION) throw malformed(`frame version ${version}, known is ${PEER_VERSION}`);
+  if (version !== PEER_VERSION) throw malformed(`unsupported frame version ${version}, expected ${PEER_VERSION}`);
   if (crc32(bytes.subarray(at, at + PREFIX_CRC_AT)) !== u32At(bytes, at + PREFIX_CRC_AT)) {
-    throw malformed('frame prefix fails its checksum');
+    throw malformed('frame prefix checksum mismatch');
   }
   const length = u32At(bytes, at);
   const headLength = u32At(bytes, at + 4);
   const kind = bytes[at + 12] ?? 0;
-  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.groupWords) throw malformed(`frame kind ${kind}`);
-  if (u16At(bytes, at + 14) !== 0) throw malformed('frame prefix with unknown bits');
-  if (length > frameBytesMax) throw malformed(`frame of ${length} bytes, at most ${frameBytesMax} are taken`);
-  if (headLength > length) throw malformed(`head of ${headLength} bytes in a frame of ${length}`);
+  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.groupWords) throw malformed(`unknown frame kind ${kind}`);
+  if (u16At(bytes, at + 14) !== 0) throw malformed('reserved bits are set in the frame prefix');
+  if (length > frameBytesMax) throw malformed(`the frame has ${length} bytes; the limit is ${frameBytesMax}`);
+  if (headLength > length) throw malformed(`the head length ${headLength} exceeds the frame length ${length}`);
   const bodyCrc = u32At(bytes, at + BODY_CRC_AT);
   return { length, headLength, bodyCrc, kind, number: u32At(bytes, at + NUMBER_AT) };
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST when head and tail are not what was sent */
+/** @throws ERAFT_BAD_REQUEST if head and tail do not match the checksum in the prefix. */
 export function checkPeerBody({ kind, bodyCrc }: PeerPrefix, head: Uint8Array, tail: Uint8Array): void {
-  if (bodyCrcOf(kind, head, tail) !== bodyCrc) throw malformed('frame fails its checksum');
+  if (bodyCrcOf(kind, head, tail) !== bodyCrc) throw malformed('frame body checksum mismatch');
 }
 
 function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
@@ -76,10 +82,11 @@ function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
 }
 
 /**
- * Prefix and head in one piece; the tail follows it on the wire. `head` already stands behind the room for the prefix. The
- * connection that it leaves on completes it: `numberPeerFrame`.
+ * Fills in the prefix of `frame`, which must consist of space for the prefix followed by the head. The tail is sent
+ * separately. The connection that sends the frame completes the prefix with `stampPeerFrameSequence`.
  *
- * @param tail - its bytes; of log records and snapshot chunks, which are checked by themselves, their length is enough
+ * @param tail - The tail's bytes. For log records and snapshot chunks, which have their own checksums, pass only the
+ *   length.
  */
 export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array | number): Uint8Array {
   const headLength = frame.length - PEER_PREFIX_BYTES;
@@ -92,7 +99,7 @@ export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array 
   return frame;
 }
 
-/** Gives a sealed frame its place on the connection that it leaves on, and the prefix its checksum. */
+/** Writes the sequence number and the prefix checksum into a sealed frame. */
 export function numberPeerFrame(sealed: Uint8Array, number: number): void {
   putU32(sealed, NUMBER_AT, number);
   putU32(sealed, PREFIX_CRC_AT, crc32(sealed.subarray(0, PREFIX_CRC_AT)));
@@ -100,14 +107,17 @@ export function numberPeerFrame(sealed: Uint8Array, number: number): void {
 
 const NOTHING = new Uint8Array(0);
 
-/** A Raft message on its way out. `recordBytes`: of its records in the tail, 0 for all but appends. */
+/** An outgoing Raft message. `recordBytes` is the size of its records in the tail, which is zero except for appends. */
 export interface OutgoingMessage {
   readonly group: number;
   readonly message: Message;
   readonly recordBytes: number;
 }
 
-/** As received. An append's `entries` are empty: whoever inspects records [start, end) of the tail fills them in. */
+/**
+ * A received Raft message. The `entries` of an append start empty. The caller fills them in after it has validated the
+ * records at [start, end) in the tail.
+ */
 export interface IncomingMessage {
   readonly group: number;
   readonly message: Message;
@@ -116,7 +126,7 @@ export interface IncomingMessage {
   readonly end: number;
 }
 
-/** Number of each type on the wire: its place here, from 1. Never reordered. */
+/** The wire number of a message type is its index here plus one. Never reorder this list. */
 const TYPES = [
   'preVote',
   'vote',
@@ -130,25 +140,26 @@ const TYPES = [
   'timeoutNow',
 ] as const satisfies readonly Message['type'][];
 const TYPE_NUMBER = new Map<string, number>(TYPES.map((type, i) => [type, i + 1]));
-/** Flags: granted, or handed over, by type; and the health of who answers, in two bits above. */
+/** Message flags. Bits 2 and 3 of a reply hold the sender's disk health. */
 const GRANTED = 1;
 const HANDED_OVER = 2;
 const HEALTH_SHIFT = 2;
 const FLAGS_MAX = 15;
 
 export const RAFT_MESSAGE_BYTES = 112;
-const RAFT_MESSAGES_MAX = 65_536; // of one frame
+const RAFT_MESSAGES_MAX = 65_536; // per frame
 const VECTOR_AT = 32;
 
 /**
- * A whole RaftFrame without its tail: prefix, then the FlatBuffer, written by hand since a turn sends several.
+ * Encodes the prefix and head of a RaftFrame, without the tail. This is a hot path, so the FlatBuffer is written
+ * without a builder.
  *
  * ```text
  * head: 0 root offset = 16 | 10 vtable {6, 8, 4} | 16 table {to vtable 6, to vector 8} | 28 count | 32 messages …
  * ```
  */
 export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnBytes {
-  // From Node's pool: memory of its own would cost more than all that is written into it.
+  // Use Node's buffer pool, because a separate allocation would cost more than the encoding itself.
   const { buffer, byteOffset, length } = Buffer.allocUnsafe(
     PEER_PREFIX_BYTES + VECTOR_AT + messages.length * RAFT_MESSAGE_BYTES,
   );
@@ -198,40 +209,40 @@ function flagsOf(m: Message): number {
 }
 
 /**
- * The messages of a RaftFrame, in order; their records lie in the tail, in order and without gaps.
+ * Decodes the messages of a RaftFrame. Their records are concatenated in the tail, in message order.
  *
- * @throws EraftError ERAFT_BAD_REQUEST when a message cannot be one, or records and tail do not add up
+ * @throws ERAFT_BAD_REQUEST if a message is invalid, or the record lengths do not add up to the tail length.
  */
 export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingMessage[] {
   const table = new TableReader(head);
   const vector = table.vector(0, RAFT_MESSAGE_BYTES);
   const { count } = vector;
-  if (count > RAFT_MESSAGES_MAX) throw malformed(`${count} messages in one frame`);
+  if (count > RAFT_MESSAGES_MAX) throw malformed(`the frame has ${count} Raft messages; the limit is ${RAFT_MESSAGES_MAX}`);
   const messages: IncomingMessage[] = [];
   let start = 0;
   for (let i = 0; i < count; i++) {
     const incoming = readMessage(head, vector.start + i * RAFT_MESSAGE_BYTES, start);
-    if (incoming.end > tailLength) throw malformed('records reach beyond the tail');
+    if (incoming.end > tailLength) throw malformed('log records extend past the end of the tail');
     messages.push(incoming);
     start = incoming.end;
   }
-  if (start !== tailLength) throw malformed(`${tailLength - start} bytes of the tail belong to no message`);
+  if (start !== tailLength) throw malformed(`${tailLength - start} trailing bytes after the last log record`);
   return messages;
 }
 
 function readMessage(head: Uint8Array, at: number, start: number): IncomingMessage {
   const type = TYPES[(head[at] ?? 0) - 1];
-  if (type === undefined) throw malformed(`Raft message type ${head[at] ?? 0}`);
+  if (type === undefined) throw malformed(`unknown Raft message type ${head[at] ?? 0}`);
   const flags = head[at + 1] ?? 0;
-  if (flags > FLAGS_MAX) throw malformed(`Raft message flags ${flags}`);
+  if (flags > FLAGS_MAX) throw malformed(`unknown Raft message flags ${flags}`);
   const entries: Entry[] = [];
   const message = readBody(head, at, type, flags, entries);
-  if (message.from === 0 || message.to === 0) throw malformed('a Raft message from or to nobody');
+  if (message.from === 0 || message.to === 0) throw malformed('a Raft message has a zero sender or recipient id');
   const recordBytes = u32At(head, at + 104);
   if (message.type === 'append') {
-    if (message.last < message.index) throw malformed('an append that ends before it begins');
-    if (recordBytes > 0 !== message.last > message.index) throw malformed('an append and its records differ');
-  } else if (recordBytes > 0) throw malformed(`records behind a ${type}`);
+    if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
+    if (recordBytes > 0 !== message.last > message.index) throw malformed('the index range of an append does not match its records');
+  } else if (recordBytes > 0) throw malformed(`a ${type} message must not carry log records`);
   return { group: u32At(head, at + 4), message, entries, start, end: start + recordBytes };
 }
 
@@ -275,22 +286,23 @@ function readBody(head: Uint8Array, at: number, type: Message['type'], flags: nu
 }
 
 /**
- * Where a process begins to number what it asks of others: drawn at random, so that no answer to an earlier process of the same
- * replica fits. Half of the numbers below 2^53 are left to count on.
+ * Returns the first id for this process's forwarded requests or snapshot transfers. It is random, so that a late
+ * response to an earlier process of this node matches no pending request. It is at most 2^52, which leaves half of the
+ * safe integers to count through.
  */
 export function firstNumber(random: Random): number {
   return 1 + Math.floor(random() * 2 ** 52);
 }
 
 export interface ForwardHead {
-  /** Chosen by the replica that forwards, repeated in the answer. No two processes use the same. */
+  /** An id that the forwarding node chooses and the reply repeats. Different processes use different ids. */
   readonly request: number;
-  /** What is left of the client's patience. 0 in answers. */
+  /** The time that remains of the client's timeout. Zero in replies. */
   readonly deadlineMs: number;
 }
 
 /**
- * Prefix and head of a forward or forwarded frame, whose tail is a client frame.
+ * Encodes the prefix and head of a forwarded request or its reply. The tail is a client frame.
  *
  * ```text
  * head: 0 root offset = 16 | 8 vtable {8, 16, 8, 4} | 16 table {to vtable 8, deadline, request}
@@ -310,13 +322,17 @@ export function encodeForward(kind: 3 | 4, { request, deadlineMs }: ForwardHead,
   return sealPeerFrame(frame, kind, tail);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
   return { request: table.u64(0), deadlineMs: table.u32(1) };
 }
 
-/** A client frame between a replica and somebody who is none yet. @param kind - question or answer */
+/**
+ * Wraps a client frame that a joining node and a member exchange on the peer port.
+ *
+ * @param kind - `PEER_FRAME.joinRequest` or `PEER_FRAME.joinReply`.
+ */
 export function encodeGuestFrame(kind: number, frame: Uint8Array): Uint8Array {
   const sealed = new Uint8Array(PEER_PREFIX_BYTES + frame.length);
   sealed.set(frame, PEER_PREFIX_BYTES);

@@ -1,3 +1,4 @@
+// Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeOf } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
@@ -8,50 +9,57 @@ import { PEER_FRAME } from './peer-frames.js';
 import { framed } from './peer-table.js';
 import { malformed, TableReader } from './table.js';
 
-/** A uid as 16 hex digits. */
+/** A directory id, as 16 hex digits. */
 export type Uid = string;
 
-/** Who speaks, and what it holds to be true of the one it speaks to. */
+/** The sender's identity, and the facts that it has recorded about the receiver. */
 export interface PeerHello {
-  /** Of eraft. */
+  /** The sender's eraft version. */
   readonly version: string;
-  /** The highest feature level that it understands. */
+  /** The highest feature level that the sender supports. */
   readonly levelMax: number;
-  /** A hash of the cluster's name and first members: who may begin it together has the same. */
+  /** A hash of the cluster's name and initial node ids. Only nodes with the same bootstrap id can form a cluster. */
   readonly founders: string;
   readonly replica: number;
   readonly uid: Uid;
+  /** The node id that the sender expects the receiver to have. */
   readonly to: number;
   readonly clientAddress: string;
   readonly peerAddress: string;
+  /** True if the sender has never voted or acknowledged an entry. */
   readonly blank: boolean;
-  /** The uid that the sender holds, on its disk, for the receiver's place; null: none. */
+  /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
   readonly knownUid: Uid | null;
   readonly frameBytesMax: number;
-  /** Of the sender's group, now. */
+  /** The sender's current term in the meta group. */
   readonly term: number;
-  /** Its log has lost something that it may have acknowledged. */
+  /** True if the sender's log lost entries that it may have acknowledged. */
   readonly damaged: boolean;
-  /** 16 hex digits, drawn at each start of the process: a replica that has another one than before has started again. */
+  /**
+   * A random id of 16 hex digits that is new at every process start. A changed value means that the node has restarted.
+   */
   readonly boot: string;
-  /** The cluster's id; '': the sender does not know one yet. */
+  /** The cluster id. Empty if the sender does not know it yet. */
   readonly cluster: string;
-  /** Those of the receiver that the sender has noted on its disk, the latest last; KNOWN_BOOTS_MAX at most. */
+  /** The receiver's incarnations that the sender has persisted, oldest first. At most `KNOWN_INCARNATIONS_MAX`. */
   readonly knownBoots: readonly string[];
-  /** The latest that the receiver has told of `knownBoots`, if the sender's folder has been through it; null: it has told none, or one that is foreign. */
+  /**
+   * Echoes the last of the `knownIncarnations` that the receiver reported, to confirm that the sender's data directory
+   * went through it. Null if the receiver reported none, or the directory does not know it.
+   */
   readonly continues: string | null;
-  /** Who belongs to the group, by what the sender knows to be committed and by what its log holds besides. */
+  /** The meta group's members, in the sender's committed and uncommitted configurations. */
   readonly members: readonly number[];
-  /** Whoever has a lower id and is not among `members` is gone for ever; 0: no member was ever changed. */
+  /** A node whose id is lower and not in `members` was removed permanently. Zero if membership has never changed. */
   readonly nextId: number;
-  /** What its operator says of it: where it stands. */
+  /** The sender's placement labels, such as its zone. */
   readonly labels: Labels;
 }
 
-/** Why a replica does not talk to another one. */
+/** The reason why a node rejects a peer. */
 export interface PeerRefusal {
   readonly code: ErrorCode;
-  /** The replica whose uid is not the one that the sender knows; 0: it is about something else. */
+  /** The node whose directory id does not match the sender's record. Zero if the refusal has another reason. */
   readonly about: number;
   readonly why: string;
 }
@@ -62,7 +70,7 @@ const UID_DIGITS = 16;
 export const KNOWN_BOOTS_MAX = TEXT_BYTES_MAX / UID_DIGITS;
 const NO_UID = '0'.repeat(16);
 
-/** The whole frame. */
+/** Encodes a whole hello frame. */
 export function encodePeerHello(hello: PeerHello): Uint8Array {
   const builder = new Builder(512);
   const version = builder.createString(hello.version);
@@ -97,7 +105,7 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   return framed(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
 
-/** The whole frame. */
+/** Encodes a whole refusal frame. */
 export function encodePeerRefusal({ code, about, why }: PeerRefusal): Uint8Array {
   const builder = new Builder(256);
   const text = builder.createString(clipped(why));
@@ -108,14 +116,14 @@ export function encodePeerRefusal({ code, about, why }: PeerRefusal): Uint8Array
   return framed(builder, RefusalTable.endRefusal(builder), PEER_FRAME.refusal);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodePeerRefusal(head: Uint8Array): PeerRefusal {
   const table = new TableReader(head);
   const code = errorCodeOf(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
   return { code, about: table.u32(1), why: table.string(2, TEXT_BYTES_MAX) };
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodePeerHello(head: Uint8Array): PeerHello {
   const table = new TableReader(head);
   const hello: PeerHello = {
@@ -140,7 +148,7 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     nextId: table.u32(18),
     labels: labelsOf(table.string(19, TEXT_BYTES_MAX)),
   };
-  if (hello.replica === 0 || hello.uid === NO_UID) throw malformed('hello of nobody');
+  if (hello.replica === 0 || hello.uid === NO_UID) throw malformed('the hello has a zero node id or directory id');
   return hello;
 }
 
@@ -154,7 +162,7 @@ function labelsOf(json: string): Labels {
     const labels = Object.entries(JSON.parse(json || '{}') as object);
     return Object.fromEntries(labels.filter(([, value]) => typeof value === 'string')) as Labels;
   } catch {
-    throw malformed('hello with labels that are none');
+    throw malformed('the hello has invalid labels');
   }
 }
 
@@ -165,11 +173,11 @@ function idsOf(table: TableReader, slot: number): number[] {
 
 function uidsOf(text: string): Uid[] {
   const uids = text.match(/[0-9a-f]{16}/g) ?? [];
-  if (uids.length * UID_DIGITS !== text.length) throw malformed('hello with a damaged list of starts');
+  if (uids.length * UID_DIGITS !== text.length) throw malformed('the hello has an invalid list of incarnations');
   return uids;
 }
 
-/** A reason is for people: what does not fit is left out. Four bytes hold any character. */
+/** Truncates a human-readable reason to the decoder's limit, allowing four UTF-8 bytes per character. */
 function clipped(text: string): string {
   return text.slice(0, TEXT_BYTES_MAX / 4);
 }

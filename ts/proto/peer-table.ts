@@ -1,7 +1,7 @@
 import type { Builder } from 'flatbuffers';
 import { PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 
-/** A frame between nodes whose head is the table `root`. */
+/** Finishes `builder` with the table `root`, and returns a sealed peer frame that has this table as its head. */
 export function framed(builder: Builder, root: number, kind: number, tailBytes = 0): Uint8Array {
   builder.finish(root);
   const head = builder.asUint8Array();

@@ -1,4 +1,5 @@
-// What is asked about shards, and where they live: JSON in a frame, since it is rare. docs/protocol.md describes each field.
+// Codecs for shard placement requests and their replies. They are infrequent, so they are encoded as JSON.
+// docs/protocol.md describes each field.
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { DEFAULT_GROUP, FRAME } from './frame.js';
@@ -7,7 +8,10 @@ import { decodeJson, encodeJson } from './json-frames.js';
 import { type Excess, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table.js';
 
-/** Of the leader of the shard from `start` to `end`: it is over a limit, and is to be split at `key`. With an empty key: would it be? */
+/**
+ * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. An empty
+ * `key` only checks whether a split would be allowed.
+ */
 export interface Outgrown extends Excess {
   readonly what: 'outgrown';
   readonly start: string;
@@ -15,47 +19,49 @@ export interface Outgrown extends Excess {
   readonly key: string;
 }
 
-/** Each may be asked again: what is so already is done. Keys are in base64. */
+/**
+ * A request to the placement controller. Every request is idempotent, so it can be retried. Keys are base64-encoded.
+ */
 export type PlacementRequest =
-  /** The configuration of now, or that of this number. */
+  /** Returns the current configuration, or the earlier one with the number `at`. */
   | { readonly what: 'shards'; readonly at?: number | undefined }
-  /** The keys from this one on are to be a shard of their own. */
+  /** Splits a shard so that a new shard starts at `key`. */
   | { readonly what: 'split'; readonly key: string }
   | Outgrown
-  /** It is to live on these nodes, and to stay there until it is released. */
+  /** Moves a shard to these nodes and pins it there until a `release` request. */
   | { readonly what: 'move'; readonly shard: number; readonly nodes: readonly number[] }
-  /** This node is to lead it whenever it can, until it is released. */
+  /** Makes this node the shard's preferred leader until a `release` request. */
   | { readonly what: 'lead'; readonly shard: number; readonly node: number }
   | { readonly what: 'release'; readonly shard: number }
-  /** Each shard is to have so many. */
+  /** Sets the number of replicas per shard. */
   | { readonly what: 'replicas'; readonly count: number };
 
 export interface ShardInfo {
-  /** Its Raft group. */
+  /** The shard's id, which is also the id of its Raft group. */
   readonly shard: number;
-  /** Its keys, in base64: from `start` on, less than `end`; '': from the first of all, to the last. */
+  /** The key range [start, end), base64-encoded. An empty bound means unbounded. */
   readonly start: string;
   readonly end: string;
-  /** Where it lives, and where it is going to. */
+  /** The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving the shard. */
   readonly nodes: readonly number[];
   readonly learners: readonly number[];
-  /** 0: nobody is known to lead it. */
+  /** The leader's node id, or zero if no leader is known. */
   readonly leader: number;
-  /** On disk, about. */
+  /** The approximate size on disk. */
   readonly bytes: number;
-  /** Somebody has said where it is to live. */
+  /** True if an operator has pinned the shard to specific nodes. */
   readonly pinned: boolean;
-  /** There: it may still be on its way. */
+  /** The nodes to which the shard is pinned. It may still be moving to them. */
   readonly wanted: readonly number[];
-  /** Somebody has said that this node is to lead it. */
+  /** The node that an operator has chosen as the preferred leader. */
   readonly wantedLeader?: number | undefined;
   readonly origin?: ShardOrigin | undefined;
 }
 
-/** Which shards there were, and where. Each change makes one with the next number. */
+/** One version of the shard layout. Every change creates a new configuration with the next number. */
 export interface Configuration {
   readonly number: number;
-  /** Ascending by `start`. */
+  /** Sorted by `start`. */
   readonly shards: readonly ShardInfo[];
 }
 
@@ -81,12 +87,12 @@ const isShard = hasFields({
 });
 const isConfiguration = hasFields({ number: isCount, shards: isListOf(isShard) });
 
-/** The whole frame. */
+/** Encodes a whole request frame. */
 export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
   return encodeJson(request, FRAME.placement, DEFAULT_GROUP, 0);
 }
 
-/** The whole frame. */
+/** Encodes a whole reply frame. */
 export function encodeConfiguration(configuration: Configuration, group: number, request: number): Uint8Array {
   return encodeJson(configuration, FRAME.configuration, group, request);
 }
@@ -102,13 +108,13 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
       return at === undefined ? { what } : { what, at: whole(at, Number.MAX_SAFE_INTEGER) };
     case 'split':
       if (isKey(key)) return { what, key };
-      throw malformed('a key in another form');
+      throw malformed('the split key is not valid base64 or is too long');
     case 'outgrown':
-      if (!isKey(start) || !isKey(end) || !isKey(key)) throw malformed('a key in another form');
-      if (by !== 'size' && by !== 'load') throw malformed('an unknown reason to split');
+      if (!isKey(start) || !isKey(end) || !isKey(key)) throw malformed('a key of the split request is not valid base64 or is too long');
+      if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
       return { what, by, limit: whole(limit, SPLIT_LIMIT_MAX), start, end, key };
     case 'move':
-      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed('no list of nodes');
+      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
       return { what, shard: whole(shard, UINT32_MAX), nodes: nodes.map((node) => whole(node, UINT32_MAX)) };
     case 'lead':
       return { what, shard: whole(shard, UINT32_MAX), node: whole(node, UINT32_MAX) };
@@ -117,7 +123,7 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
     case 'replicas':
       return { what, count: whole(count, NODES_MAX) };
     default:
-      throw malformed('nothing that could be asked of shards');
+      throw malformed('unknown placement request type');
   }
 }
 
@@ -125,15 +131,15 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
 export function decodeConfiguration(body: Uint8Array): Configuration {
   const found = decodeJson(body, JSON_BYTES_MAX) as Configuration;
   if (isConfiguration(found)) return found;
-  throw malformed('a configuration that is none');
+  throw malformed('invalid shard configuration');
 }
 
 function whole(value: unknown, most: number): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= most) return value;
-  throw malformed(`no whole number from 1 to ${most}`);
+  throw malformed(`expected an integer from 1 to ${most}`);
 }
 
-/** In whatever order. */
+/** Returns whether both lists have the same nodes, in any order. */
 export function areSameNodes(a: readonly number[], b: readonly number[]): boolean {
   return a.length === b.length && a.every((node) => b.includes(node));
 }

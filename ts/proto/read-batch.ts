@@ -1,6 +1,7 @@
-// ReadBatch and ReadResult: the point reads of one client and turn, built in bulk, answered over one snapshot.
+// Codecs for ReadBatch and ReadResult. A batch holds the point reads that one client made in one turn, and is served
+// from one consistent state.
 //
-// A FlatBuffer of a fixed shape. Offsets within the body:
+// The FlatBuffer of a ReadBatch has a fixed layout. Offsets within the body:
 //
 // ```text
 // 0   root u32 = 20        24  min_revision u64        40  consistency u8, 41 flags u8, 42 zero u16
@@ -16,18 +17,21 @@ import { u32At } from './integers.js';
 import { ByteScratch, WordScratch } from './scratch.js';
 import { malformed, TableReader } from './table.js';
 
-/** `cut`: of the one whose id stands in place of the least revision. */
+/**
+ * Read consistency levels. With `crossShardSnapshot`, the `minRevision` field holds the id of the snapshot to read
+ * from.
+ */
 export const CONSISTENCY = { linearizable: 0, stale: 1, cut: 2 } as const;
 /**
- * `marks`: an absent entry has a number in place of a revision, which changes when its key is written. `together`: a stale read, too,
- * is refused while one of its keys is lent.
+ * Read flags. With `absenceTokens`, an absent key's revision is a token that changes when the key is written. With
+ * `pointInTime`, even a stale read is rejected while a cross-shard transaction has locked one of its keys.
  */
 export const READ_FLAG = { noValues: 1, marks: 2, together: 4 } as const;
 
 const LENGTHS_AT = 48;
 const TWO_32 = 0x1_0000_0000;
 
-/** Keys as they are asked for, until they become a frame. */
+/** Accumulates the keys of point reads until they are encoded as a frame. */
 export class ReadScratch {
   readonly #lengths = new WordScratch(64);
   readonly #data = new ByteScratch(1024);
@@ -40,7 +44,7 @@ export class ReadScratch {
     return this.#lengths.length;
   }
 
-  /** Size of the frame that these keys would make. */
+  /** The size of a frame that holds all buffered keys. */
   get frameBytes(): number {
     return FRAME_HEADER_BYTES + LENGTHS_AT + 4 * this.#lengths.length + 4 + this.#data.length;
   }
@@ -49,7 +53,7 @@ export class ReadScratch {
     return this.#data.length;
   }
 
-  /** Appends a key, copied. @returns its length in bytes */
+  /** Appends a copy of `key`, and returns its length in bytes. */
   add(key: Bytes): number {
     const bytes = this.#data.append(key);
     const words = this.#lengths.room(1);
@@ -66,7 +70,7 @@ export class ReadScratch {
     this.rollBack(0, 0);
   }
 
-  /** The read frame of all keys; its header is still to be stamped. */
+  /** Encodes all buffered keys as a read frame. The caller must still write the frame header. */
   frame(consistency: number, flags: number, minRevision: number): Buffer {
     const keys = this.#lengths.length;
     const frame = Buffer.allocUnsafe(this.frameBytes);
@@ -74,7 +78,8 @@ export class ReadScratch {
     const dataAt = LENGTHS_AT + 4 * keys;
     frame.fill(0, 0, body + LENGTHS_AT);
     frame.writeUInt32LE(20, body);
-    const vtable = [14, 24, 20, 21, 4, 12, 16]; // its size, the table's, then consistency, flags, min_revision, keys, data
+    // The vtable size, the table size, then the offsets of consistency, flags, min_revision, key lengths and data.
+    const vtable = [14, 24, 20, 21, 4, 12, 16];
     for (let i = 0; i < vtable.length; i++) frame.writeUInt16LE(vtable[i] ?? 0, body + 4 + 2 * i);
     frame.writeInt32LE(16, body + 20);
     frame.writeUInt32LE(minRevision % TWO_32, body + 24);
@@ -91,12 +96,12 @@ export class ReadScratch {
   }
 }
 
-/** What a replica needs to know of a ReadBatch before it can be answered: the keys are Rust's. */
+/** The fields that a node needs to schedule a ReadBatch. The keys themselves are decoded in Rust. */
 export interface ReadHead {
   readonly linearizable: boolean;
   readonly ofCut: boolean;
   readonly noValues: boolean;
-  /** The answer contains every command up to this revision. */
+  /** The response must reflect every command up to this revision. */
   readonly minRevision: number;
   readonly keys: number;
 }
@@ -106,8 +111,8 @@ export function decodeReadHead(body: Uint8Array): ReadHead {
   const table = new TableReader(body);
   const consistency = table.u8(0);
   const flags = table.u8(1);
-  if (consistency > CONSISTENCY.cut) throw malformed(`consistency ${consistency}`);
-  if (flags > (READ_FLAG.noValues | READ_FLAG.marks | READ_FLAG.together)) throw malformed(`read flags ${flags}`);
+  if (consistency > CONSISTENCY.cut) throw malformed(`invalid consistency level ${consistency}`);
+  if (flags > (READ_FLAG.noValues | READ_FLAG.marks | READ_FLAG.together)) throw malformed(`unknown read flags ${flags}`);
   const keys = table.vector(3, 4).count;
   table.vector(4, 1);
   return {
@@ -119,7 +124,11 @@ export function decodeReadHead(body: Uint8Array): ReadHead {
   };
 }
 
-/** The keys of a ReadBatch, views of the body. For tools and tests. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the keys of a ReadBatch without copying them. Used by tools and tests.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeReadKeys(body: Uint8Array): Uint8Array[] {
   const table = new TableReader(body);
   const lengths = table.vector(3, 4);
@@ -128,15 +137,15 @@ export function decodeReadKeys(body: Uint8Array): Uint8Array[] {
   let at = data.start;
   for (let i = 0; i < lengths.count; i++) {
     const end = at + u32At(table.bytes, lengths.start + 4 * i);
-    if (end > data.start + data.count) throw malformed('key longer than the data');
+    if (end > data.start + data.count) throw malformed('a key extends past the end of the data');
     keys.push(body.subarray(at, end));
     at = end;
   }
-  if (at !== data.start + data.count) throw malformed('data beyond the last key');
+  if (at !== data.start + data.count) throw malformed('trailing data after the last key');
   return keys;
 }
 
-/** `revision`: every command up to it is contained. One entry for each key, in order. */
+/** One entry per requested key, in request order. The entries reflect every command up to `revision`. */
 export interface ReadResult {
   readonly revision: number;
   readonly entries: EntryReader;

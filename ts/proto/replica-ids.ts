@@ -3,19 +3,20 @@ import type { ReplicaId } from '../raft/messages.js';
 const NODES = 2 ** 32;
 
 /**
- * The node that a replica lives on: the lower 32 bits of its id. What is above them counts the replicas that the group has had. So a
- * node that leaves a group and comes back has another replica there, which has promised nothing.
+ * Returns the node id of a replica, which is the lower 32 bits of the replica id. The upper bits are an ordinal that
+ * increases with each replica added to the group. A node that leaves a group and rejoins it therefore gets a new
+ * replica id, to which no earlier vote or acknowledgement applies.
  */
 export function nodeOf(replica: ReplicaId): number {
   return replica % NODES;
 }
 
-/** @param count - no other replica of the group has it, but for the first ones, whose count is 0 */
+/** @param ordinal - Zero for the initial members of a group. Unique within the group for every later member. */
 export function replicaOn(node: number, count: number): ReplicaId {
   return count * NODES + node;
 }
 
-/** Which replica of its group it is. */
+/** Returns the ordinal in the upper bits of a replica id. */
 export function countOf(replica: ReplicaId): number {
   return Math.floor(replica / NODES);
 }

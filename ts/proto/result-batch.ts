@@ -1,10 +1,10 @@
-// ResultBatch: the answer to one CommandBatch, read in one pass without an object per command.
+// Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
 
 import type { OwnBytes } from '../base/bytes.js';
 import { u16At, u32At } from './integers.js';
 import { copyOf, malformed, readI64, readU64, type Span, TableReader } from './table.js';
 
-/** What became of a whole batch. */
+/** The status of a whole batch. proto/command.fbs describes each value. */
 export const BATCH_STATUS = {
   applied: 0,
   sessionUnknown: 1,
@@ -15,7 +15,7 @@ export const BATCH_STATUS = {
   heldUp: 6,
 } as const;
 
-/** What became of one command of an applied batch. */
+/** The status of one command in an applied batch. */
 export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, tooMuchWork: 4 } as const;
 
 const RESULT_BYTES = 24;
@@ -24,18 +24,21 @@ const OF_CONDITION = 2;
 const LEFT_OUT = 4;
 
 /**
- * A checked ResultBatch, and a cursor over its results: `next()` first, then the fields of the current one.
+ * A cursor over the results of a ResultBatch. Call `next()` before reading the fields of a result.
  *
- * Everything is checked before the first result is handed out, so an answer is taken whole or not at all.
+ * The constructor validates the whole batch, so a malformed response is rejected before any of its results is used.
  */
 export class ResultReader {
   readonly status: number;
   /** Command i of the batch has revision `firstRevision + i`. */
   readonly firstRevision: number;
-  /** Commands of the batch, parts of transactions not counted. */
+  /** The number of commands in the batch, excluding sub-commands. */
   readonly count: number;
   readonly lastSequence: number;
-  /** False: every command is a put or delete without `previous`, or the batch was not applied just now. */
+  /**
+   * False if the response has no per-command results: either every command is a put or delete without `previous`, or
+   * `status` alone describes the outcome.
+   */
   readonly hasResults: boolean;
   readonly #table: TableReader;
   readonly #results: Span;
@@ -55,31 +58,35 @@ export class ResultReader {
     const data = table.vector(5, 1);
     this.#dataAt = data.start;
     this.hasResults = this.#results.count > 0;
-    if (this.status > BATCH_STATUS.heldUp) throw malformed(`batch status ${this.status}`);
+    if (this.status > BATCH_STATUS.heldUp) throw malformed(`unknown batch status ${this.status}`);
     this.#check(data.count);
   }
 
-  /** Without a look at the rest. @throws ERAFT_BAD_REQUEST */
+  /**
+   * Returns the batch status without validating the results.
+   *
+   * @throws ERAFT_BAD_REQUEST
+   */
   static statusOf(body: Uint8Array): number {
     return new TableReader(body).u8(0);
   }
 
-  /** Counts, kinds and lengths agree with each other. */
+  /** Checks that the counts, flags and lengths are consistent. */
   #check(dataBytes: number): void {
     const body = this.#table.bytes;
-    let conditions = 0; // still to follow, of the transaction before
+    let conditions = 0; // failed conditions that the preceding transaction result announced
     let commands = 0;
     let bytes = 0;
     for (let i = 0; i < this.#results.count; i++) {
       const at = this.#results.start + i * RESULT_BYTES;
       const flags = body[at + 1] ?? 0;
       const valueBytes = u32At(body, at + 4);
-      if ((body[at] ?? 0) > COMMAND_STATUS.tooMuchWork) throw malformed('unknown status of a command');
-      if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('value of an absent entry');
+      if ((body[at] ?? 0) > COMMAND_STATUS.tooMuchWork) throw malformed('unknown command status');
+      if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('an absent entry has a value');
       if ((flags & OF_CONDITION) !== 0) {
-        if (conditions-- === 0) throw malformed('condition without its transaction');
+        if (conditions-- === 0) throw malformed('a failed condition does not follow a transaction result');
       } else {
-        if (conditions !== 0) throw malformed('transaction without its conditions');
+        if (conditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
         if ((body[at] ?? 0) === COMMAND_STATUS.conditionFailed) conditions = u16At(body, at + 2);
         commands++;
       }
@@ -87,12 +94,12 @@ export class ResultReader {
       readU64(body, at + 8);
       readI64(body, at + 16);
     }
-    if (conditions !== 0) throw malformed('transaction without its conditions');
-    if (this.hasResults && commands !== this.count) throw malformed('results and count differ');
-    if (bytes !== dataBytes) throw malformed('results and data differ');
+    if (conditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
+    if (this.hasResults && commands !== this.count) throw malformed('the number of results does not match the command count');
+    if (bytes !== dataBytes) throw malformed('the value lengths do not match the data length');
   }
 
-  /** Goes to the next result. @returns false behind the last one */
+  /** Advances to the next result. Returns false if there is none. */
   next(): boolean {
     if (this.#next === this.#results.count) return false;
     if (this.#next > 0 && !this.leftOut) this.#dataAt += this.valueBytes;
@@ -105,36 +112,37 @@ export class ResultReader {
     return this.#table.bytes[this.#at] ?? 0;
   }
 
-  /** An entry comes with this result. */
+  /** True if the result includes an entry. */
   get present(): boolean {
     return ((this.#table.bytes[this.#at + 1] ?? 0) & PRESENT) !== 0;
   }
 
-  /** The value of the present entry is not here: the answer would have been too large. */
+  /** True if the entry's value was omitted because the response would have been too large. */
   get leftOut(): boolean {
     return ((this.#table.bytes[this.#at + 1] ?? 0) & LEFT_OUT) !== 0;
   }
 
-  /** Length of the present entry's value. */
+  /** The length of the entry's value. */
   get valueBytes(): number {
     return u32At(this.#table.bytes, this.#at + 4);
   }
 
-  /** Failed conditions that follow, or the position of this failed condition. */
+  /** For a failed transaction, the number of failed conditions that follow. For a failed condition, its index. */
   get conditionCount(): number {
     return u16At(this.#table.bytes, this.#at + 2);
   }
 
-  /** Of the entry. */
+  /** The revision of the entry. */
   get revision(): number {
     return readU64(this.#table.bytes, this.#at + 8);
   }
 
+  /** The numeric result, whose meaning depends on the command (see CommandResult in proto/command.fbs). */
   get number(): number {
     return readI64(this.#table.bytes, this.#at + 16);
   }
 
-  /** The value of the entry, in memory of its own; empty when it was left out. */
+  /** Returns a copy of the entry's value, which is empty if the value was omitted. */
   copyValue(): OwnBytes {
     return copyOf(this.#table.bytes, this.#dataAt, this.leftOut ? 0 : this.valueBytes);
   }

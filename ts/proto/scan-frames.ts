@@ -1,4 +1,4 @@
-// ScanRequest and ScanPage: an ordered scan, page by page.
+// Codecs for ScanRequest and ScanPage, with which a client reads a key range page by page.
 import { Builder } from 'flatbuffers';
 import { EntryReader } from './entries.js';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
@@ -6,25 +6,28 @@ import { ScanRequest as Wire } from './generated/command/scan-request.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table.js';
 
-/** `snapshot` of a request that wants the present, or a view to be opened; else the id of a view. */
+/**
+ * Special values of `ScanRequest.snapshot`: `none` reads the current state, and `open` opens a read snapshot. Any other
+ * value is the id of an open read snapshot.
+ */
 export const SNAPSHOT = { none: 0, open: 1 } as const;
 
 export interface ScanRequest {
   readonly linearizable: boolean;
   readonly minRevision: number;
-  /** Inclusive; empty: from the start. */
+  /** The inclusive start of the range. Empty means unbounded. */
   readonly first: Uint8Array;
-  /** Exclusive; empty: to the end. */
+  /** The exclusive end of the range. Empty means unbounded. */
   readonly end: Uint8Array;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
-  /** Of this page, at least 1. */
+  /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;
   readonly pageBytes: number;
   readonly snapshot: number;
 }
 
-/** A scan frame whose header (request, deadline) is still to be stamped. */
+/** Encodes a scan frame. The caller must still set the request id and the deadline in its header. */
 export function encodeScanRequest(request: ScanRequest): Uint8Array {
   const b = new Builder(256);
   const first = Wire.createFirstVector(b, request.first);
@@ -43,13 +46,17 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   return frameOf(FRAME.scan, DEFAULT_GROUP, 0, 0, b.asUint8Array());
 }
 
-/** `first` and `end` are views of the body. @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes a request. `first` and `end` share memory with `body`.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeScanRequest(body: Uint8Array): ScanRequest {
   const table = new TableReader(body);
   const consistency = table.u8(0);
-  if (consistency > CONSISTENCY.stale) throw malformed(`consistency ${consistency}`);
+  if (consistency > CONSISTENCY.stale) throw malformed(`invalid consistency level ${consistency}`);
   const limit = table.u32(6);
-  if (limit === 0) throw malformed('a page of no entries');
+  if (limit === 0) throw malformed('the scan limit must be at least 1');
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
     minRevision: table.u64(1),
@@ -69,11 +76,11 @@ function bytes(table: TableReader, slot: number): Uint8Array {
 }
 
 export interface ScanPage {
-  /** Every command up to it is contained. */
+  /** The page reflects every command up to this revision. */
   readonly revision: number;
-  /** There are keys in the range beyond this page: go on after the last one (before it, in reverse). */
+  /** True if the range has further keys. Continue after the last key, or before it in a reverse scan. */
   readonly more: boolean;
-  /** The id of the pinned view while there is more; else 0. */
+  /** The id of the read snapshot while `more` is true, and zero otherwise. */
   readonly snapshot: number;
   readonly entries: EntryReader;
 }
@@ -87,6 +94,6 @@ export function decodeScanPage(body: Uint8Array): ScanPage {
     snapshot: table.u64(2),
     entries: new EntryReader(table, 3, true),
   };
-  if (page.more && page.entries.count === 0) throw malformed('an empty page with more to come');
+  if (page.more && page.entries.count === 0) throw malformed('an empty scan page reports that more keys follow');
   return page;
 }

@@ -1,7 +1,7 @@
-// Growing memory that is filled call by call during a turn and copied out once at its end.
+// Growable buffers, which calls append to during a turn and which are copied into frames at the end of the turn.
 import type { Bytes } from '../base/bytes.js';
 
-/** Bytes gathered one after the other. Kept and filled again: nothing is allocated per call once it has grown. */
+/** A growable byte buffer. It is reused, so appending allocates nothing once the buffer is large enough. */
 export class ByteScratch {
   #buffer: Buffer;
   length = 0;
@@ -14,7 +14,7 @@ export class ByteScratch {
     return this.#buffer.length;
   }
 
-  /** Appends `value` and returns how many bytes that took. Well-formed text only (`demandBytes`). */
+  /** Appends `value` and returns the number of bytes written. A string must be well-formed (see `assertBytes`). */
   append(value: Bytes): number {
     // A UTF-16 unit takes at most three bytes of UTF-8.
     const most = typeof value === 'string' ? value.length * 3 : value.length;
@@ -26,7 +26,7 @@ export class ByteScratch {
     return written;
   }
 
-  /** Copies `[start, end)` to `target[at…]` and returns the place behind it. */
+  /** Copies the bytes in [start, end) to `target` at `offset`, and returns the offset after them. */
   copyTo(target: Uint8Array, at: number, start: number, end: number): number {
     if (end - start < 128) {
       const source = this.#buffer;
@@ -44,7 +44,7 @@ export class ByteScratch {
   }
 }
 
-/** Words of 32 bits, little-endian once copied out, gathered like the bytes above. */
+/** A growable buffer of 32-bit words, which are copied out as little-endian bytes. */
 export class WordScratch {
   #words: Uint32Array;
   length = 0;
@@ -57,7 +57,10 @@ export class WordScratch {
     return this.#words.byteLength;
   }
 
-  /** Room for `count` more. @returns the words, valid until the next call; write from `length` on and raise it */
+  /**
+   * Makes space for `count` more words, and returns the backing array, which is valid until the next call. The caller
+   * writes at index `length` and then increases `length`.
+   */
   room(count: number): Uint32Array {
     if (this.length + count > this.#words.length) {
       const bigger = new Uint32Array(Math.max(this.length + count, this.#words.length * 2));
@@ -67,7 +70,7 @@ export class WordScratch {
     return this.#words;
   }
 
-  /** Copies words `[start, end)` as bytes to `target[at…]` and returns the place behind them. */
+  /** Copies the words in [start, end) to `target` at `offset`, and returns the offset after them. */
   copyTo(target: Uint8Array, at: number, start: number, end: number): number {
     const bytes = (end - start) * 4;
     target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), at);
@@ -77,7 +80,7 @@ export class WordScratch {
 
 const SPARE_BYTES_MAX = 4 * 1024 * 1024;
 
-/** Scratches that are used again. A turn needs one for each shard that it has calls for. */
+/** A pool of reusable buffers. A client needs one buffer for each shard that it addresses in a turn. */
 export class Spares<S extends { readonly heldBytes: number; clear(): void }> {
   readonly #make: () => S;
   readonly #all: S[] = [];
@@ -101,7 +104,10 @@ export class Spares<S extends { readonly heldBytes: number; clear(): void }> {
   }
 }
 
-/** Typed arrays have the machine's byte order, and the wire is little-endian: eraft runs on no other machine. */
+/**
+ * Throws on a big-endian machine. Typed arrays use the machine's byte order, and are copied directly into little-endian
+ * frames.
+ */
 export function assertLittleEndian(): void {
-  if (new Uint8Array(new Uint32Array([1]).buffer)[0] !== 1) throw new Error('eraft needs a little-endian machine');
+  if (new Uint8Array(new Uint32Array([1]).buffer)[0] !== 1) throw new Error('eraft requires a little-endian machine');
 }

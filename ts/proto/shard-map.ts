@@ -1,5 +1,5 @@
-// The map of shards: which group has which keys. Compact, since a store may have 100,000 shards: of each start, only what differs from the
-// start before it.
+// Codec for the shard map, which maps key ranges to groups. A cluster may have 100,000 shards, so the start keys are
+// prefix-compressed.
 
 import { Builder } from 'flatbuffers';
 import { compareBytes } from '../base/bytes.js';
@@ -12,18 +12,18 @@ import { malformed, type Span, TableReader } from './table.js';
 const NO_BYTES = new Uint8Array(0);
 
 export interface ShardMap {
-  /** Grows with each change, as far as the node that answers knows. */
+  /** Increases with every change that the responding node has seen. */
   readonly number: number;
-  /** Ascending by `start`, the first one's is empty: a shard ends where the next one begins. */
+  /** Sorted by `start`. The first start key is empty, and each shard ends where the next one starts. */
   readonly shards: readonly { readonly start: Uint8Array; readonly group: number }[];
 }
 
-/** Where a store begins: one shard, which has all keys. */
+/** The map of a new cluster, in which one shard has all keys. */
 export const FIRST_MAP: ShardMap = { number: 0, shards: [{ start: NO_BYTES, group: DEFAULT_GROUP }] };
 
-/** The place in the map of the shard that has `key`. */
+/** Returns the index of the shard that contains `key`. */
 export function placeOf({ shards }: ShardMap, key: Uint8Array): number {
-  let low = 0; // the first one starts before every key
+  let low = 0; // the first shard starts at or before every key
   let high = shards.length;
   while (high - low > 1) {
     const middle = (low + high) >>> 1;
@@ -34,10 +34,11 @@ export function placeOf({ shards }: ShardMap, key: Uint8Array): number {
 }
 
 /**
- * All shards of both. A group never begins elsewhere, so each map is right about those that it names; but after a start, a node
- * names only those that it has heard of. Of two with one start, the later group has taken all keys of the other.
+ * Returns the union of two maps. A group's start key never changes, so each map is correct for the groups that it
+ * lists, but a restarted node may list only some of them. If two groups have the same start key, the one with the
+ * higher id has taken over all keys of the other.
  *
- * @returns `known` itself when `told` has no news
+ * @returns `known` itself if `received` adds nothing.
  */
 export function joinMaps(known: ShardMap, told: ShardMap): ShardMap {
   const groups = new Set(known.shards.map(({ group }) => group));
@@ -51,15 +52,15 @@ export function joinMaps(known: ShardMap, told: ShardMap): ShardMap {
 
 const HEADER_BYTES = 8;
 
-/** Of all starts, once they are whole: a small frame must not become any amount of memory. */
+/** The limit on the total size of the decompressed start keys, so that a small frame cannot cause a huge allocation. */
 const STARTS_BYTES_MAX = 64 * MiB;
 
-/** Asks any node for the map. A whole frame. */
+/** Encodes a whole frame that requests the shard map. Any node can respond. */
 export function encodeShardsRequest(request: number, deadlineMs: number): Uint8Array {
   return frameOf(FRAME.shards, DEFAULT_GROUP, request, deadlineMs, NO_BYTES);
 }
 
-/** The answer. A whole frame. */
+/** Encodes a whole response frame. */
 export function encodeShardMap(map: ShardMap, group: number, request: number): Uint8Array {
   const shared = map.shards.map(({ start }, i) => sharedBytes(map.shards[i - 1]?.start ?? NO_BYTES, start));
   const b = new Builder(map.shards.length * (HEADER_BYTES + 16) + 64);
@@ -90,15 +91,15 @@ function sharedBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /**
- * The starts have memory of their own, which they share.
+ * Decodes a shard map. The start keys are copied out of `body` into one shared buffer.
  *
- * @throws ERAFT_BAD_REQUEST unless every key is in exactly one shard, and every shard in a group of its own
+ * @throws ERAFT_BAD_REQUEST unless every key is in exactly one shard and every shard has a distinct group.
  */
 export function decodeShardMap(body: Uint8Array): ShardMap {
   const table = new TableReader(body);
   const headers = table.vector(1, HEADER_BYTES);
   const data = table.vector(2, 1);
-  if (headers.count === 0) throw malformed('a map without shards');
+  if (headers.count === 0) throw malformed('the shard map is empty');
   const starts = new Uint8Array(startsBytes(body, headers, data));
   const shards: { start: Uint8Array; group: number }[] = [];
   const groups = new Set<number>();
@@ -109,39 +110,39 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
     const group = u32At(body, at);
     const shared = u16At(body, at + 4);
     const length = u16At(body, at + 6);
-    if (shared > before.length) throw malformed('a shard that shares more than there is');
+    if (shared > before.length) throw malformed('a shared key prefix is longer than the previous start key');
     const start = starts.subarray(to, to + shared + length);
     for (let i = 0; i < shared; i++) start[i] = before[i] ?? 0;
     for (let i = 0; i < length; i++) start[shared + i] = body[from + i] ?? 0;
-    if (shards.length > 0 && !isAbove(start, before, shared)) throw malformed('shards out of order');
-    if (group === 0 || groups.has(group)) throw malformed(`group ${group} in a map of shards`);
+    if (shards.length > 0 && !isAbove(start, before, shared)) throw malformed('the shards are not sorted by start key');
+    if (group === 0 || groups.has(group)) throw malformed(`group id ${group} in the shard map is zero or duplicated`);
     groups.add(group);
     shards.push({ start, group });
     before = start;
     from += length;
     to += start.length;
   }
-  if (shards[0]?.start.length !== 0) throw malformed('keys before the first shard');
+  if (shards[0]?.start.length !== 0) throw malformed('the first shard does not start at the empty key');
   return { number: table.u64(0), shards };
 }
 
-/** Of all starts, once they are whole. */
+/** Validates the key lengths, and returns the total size of the decompressed start keys. */
 function startsBytes(body: Uint8Array, headers: Span, data: Span): number {
   let bytes = 0;
   let sent = 0;
   for (let at = headers.start; at < headers.start + headers.count * HEADER_BYTES; at += HEADER_BYTES) {
     const length = u16At(body, at + 6);
     const whole = u16At(body, at + 4) + length;
-    if (whole > LIMITS.keyBytesMax) throw malformed(`a shard that starts with a key of ${whole} bytes`);
+    if (whole > LIMITS.keyBytesMax) throw malformed(`a start key of ${whole} bytes exceeds the limit of ${LIMITS.keyBytesMax}`);
     sent += length;
     bytes += whole;
   }
-  if (sent !== data.count) throw malformed('shards and data differ');
-  if (bytes > STARTS_BYTES_MAX) throw malformed(`starts of ${bytes} bytes`);
+  if (sent !== data.count) throw malformed('the start key lengths do not match the data length');
+  if (bytes > STARTS_BYTES_MAX) throw malformed(`the start keys total ${bytes} bytes; the limit is ${STARTS_BYTES_MAX}`);
   return bytes;
 }
 
-/** `a` comes behind `b` in bytewise order; their first `same` bytes are equal. */
+/** Returns whether `a` sorts after `b` in bytewise order. Their first `prefixLength` bytes must be equal. */
 function isAbove(a: Uint8Array, b: Uint8Array, same: number): boolean {
   let at = same;
   while (at < a.length && a[at] === b[at]) at++;

@@ -1,4 +1,4 @@
-// The frames that bring a snapshot from a leader's host to a follower's (proto/peer.fbs, docs/protocol.md).
+// Codecs for the frames that transfer a snapshot from a leader to a follower (proto/peer.fbs, docs/protocol.md).
 
 import { Builder } from 'flatbuffers';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
@@ -11,39 +11,43 @@ import { malformed, TableReader } from './table.js';
 const TEXT_BYTES_MAX = 1024;
 const ID = /^[0-9a-f]{32}$/;
 
-/** A snapshot that a leader's host has for a follower. */
+/** Offers a snapshot to a follower. */
 export interface SnapshotOffer {
-  /** Chosen by the sender, repeated in all that belongs to it. No two processes use the same. */
+  /** An id that the sender chooses and all frames of the transfer repeat. Different processes use different ids. */
   readonly transfer: number;
   readonly group: number;
-  /** Of the leader. */
+  /** The leader's term. */
   readonly term: number;
-  /** The last entry that is in it, and its term. */
+  /** The index of the snapshot's last entry. `logTerm` is the term of that entry. */
   readonly index: number;
   readonly logTerm: number;
-  /** 32 hex digits, drawn when it was made. */
+  /** The snapshot's random id, as 32 hex digits. */
   readonly id: string;
   readonly chunks: number;
   readonly bytes: number;
 }
 
+/** The follower's response to an offer or a chunk. */
 export interface SnapshotWant {
   readonly group: number;
   readonly transfer: number;
-  /** Everything before this chunk is with the follower; the number of chunks: it is complete, verified and durable. */
+  /**
+   * The next chunk that the follower needs. It equals the chunk count once the snapshot is complete, verified and
+   * durable.
+   */
   readonly next: number;
-  /** '': go on. Else a code and why, and the transfer is over. */
+  /** Empty to continue. Otherwise an error code and a reason, which end the transfer. */
   readonly refused: string;
 }
 
-/** Names a chunk; its bytes are the tail of the frame. */
+/** Identifies a chunk. The chunk's bytes are the tail of the frame. */
 export interface SnapshotChunk {
   readonly group: number;
   readonly transfer: number;
   readonly number: number;
 }
 
-/** The whole frame. */
+/** Encodes a whole offer frame. */
 export function encodeSnapshotOffer(o: SnapshotOffer): Uint8Array {
   const builder = new Builder(128);
   const id = builder.createString(o.id);
@@ -59,7 +63,7 @@ export function encodeSnapshotOffer(o: SnapshotOffer): Uint8Array {
   return framed(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer, 0);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
   const table = new TableReader(head);
   const offer: SnapshotOffer = {
@@ -73,14 +77,14 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
     bytes: table.u64(7),
   };
   const possible = offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && ID.test(offer.id);
-  if (!possible) throw malformed('an offer of a snapshot that cannot be');
+  if (!possible) throw malformed('invalid snapshot offer');
   return offer;
 }
 
-/** The whole frame. */
+/** Encodes a whole acknowledgement frame. */
 export function encodeSnapshotWant({ group, transfer, next, refused }: SnapshotWant): Uint8Array {
   const builder = new Builder(128);
-  const why = builder.createString(refused.slice(0, TEXT_BYTES_MAX / 4)); // four bytes hold any character
+  const why = builder.createString(refused.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
   WantTable.startSnapshotWant(builder);
   WantTable.addTransfer(builder, BigInt(transfer));
   WantTable.addNext(builder, next);
@@ -89,13 +93,13 @@ export function encodeSnapshotWant({ group, transfer, next, refused }: SnapshotW
   return framed(builder, WantTable.endSnapshotWant(builder), PEER_FRAME.snapshotWant, 0);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotWant(head: Uint8Array): SnapshotWant {
   const table = new TableReader(head);
   return { transfer: table.u64(0), next: table.u32(1), refused: table.string(2, TEXT_BYTES_MAX), group: table.u32(3) };
 }
 
-/** Prefix and head; the chunk follows as the tail. */
+/** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */
 export function encodeSnapshotChunk({ group, transfer, number }: SnapshotChunk, tailBytes: number): Uint8Array {
   const builder = new Builder(64);
   ChunkTable.startSnapshotChunk(builder);
@@ -105,19 +109,23 @@ export function encodeSnapshotChunk({ group, transfer, number }: SnapshotChunk, 
   return framed(builder, ChunkTable.endSnapshotChunk(builder), PEER_FRAME.snapshotChunk, tailBytes);
 }
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotChunk(head: Uint8Array): SnapshotChunk {
   const table = new TableReader(head);
   return { transfer: table.u64(0), number: table.u32(1), group: table.u32(2) };
 }
 
-/** One of the three, by what it is. */
+/** A decoded snapshot frame of any kind. */
 export type SnapshotFrame =
   | { readonly offer: SnapshotOffer }
   | { readonly want: SnapshotWant }
   | { readonly chunk: SnapshotChunk };
 
-/** @param kind - of the frame. @throws EraftError ERAFT_BAD_REQUEST */
+/**
+ * Decodes the head of a snapshot frame of the given `PEER_FRAME` kind.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeSnapshotFrame(kind: number, head: Uint8Array): SnapshotFrame & { readonly group: number } {
   if (kind === PEER_FRAME.snapshotOffer) {
     const offer = decodeSnapshotOffer(head);

@@ -1,7 +1,7 @@
-/** Its highest bit; docs/snapshot-format.md. */
+/** The offset of the header byte whose highest bit is the system flag. See docs/snapshot-format.md. */
 const SYSTEM_AT = 127;
 
-/** Has the snapshot that begins with these bytes the rows of the cluster, instead of keys? */
+/** Returns whether the snapshot with this header holds system keys instead of client keys. */
 export function isOfCluster(begin: Uint8Array): boolean {
   return (begin[SYSTEM_AT] ?? 0) >= 0x80;
 }

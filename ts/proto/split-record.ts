@@ -1,18 +1,19 @@
-// The payload of a split record: a group parts with its keys from `key` on, and another group has them.
+// Codec for the payload of a split entry, which moves the parent group's keys from `key` upwards to a child group.
 //
 // ```text
-// 0       1      4             8              12              16
-// | 1 u8  | zero | new group   | key length   | conf length   | key … | conf … |
+// 0         1      4             8            12            16
+// | version | zero | child group | key length | conf length | key … | conf … |
 // ```
 import { malformed } from './table.js';
 
-/** What a group parts with. */
 export interface Split {
-  /** The id of the group that has the keys from then on: not 0. */
+  /** The id of the child group. Never zero. */
   readonly group: number;
-  /** The first of them; empty: all, and the old group has the cluster's own rows instead. */
+  /**
+   * The child's start key. If it is empty, the child takes all keys and the parent holds the system keys from then on.
+   */
   readonly key: Uint8Array;
-  /** The ConfState with which the new group begins. */
+  /** The child's initial configuration, as an encoded ConfState. */
   readonly conf: Uint8Array;
 }
 
@@ -31,13 +32,17 @@ export function encodeSplit({ group, key, conf }: Split): Uint8Array {
   return bytes;
 }
 
-/** Copies nothing. @throws EraftError ERAFT_BAD_REQUEST when this is no split of this version */
+/**
+ * Decodes a split. `key` and `conf` share memory with `payload`.
+ *
+ * @throws ERAFT_BAD_REQUEST if the payload is invalid or has an unsupported version.
+ */
 export function decodeSplit(payload: Uint8Array): Split {
-  if (payload.length < HEAD_BYTES) throw malformed('a split record');
+  if (payload.length < HEAD_BYTES) throw malformed('truncated split entry');
   const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
   const [group, keyBytes, confBytes] = [4, 8, 12].map((at) => view.getUint32(at, true)) as [number, number, number];
   const keyEnd = HEAD_BYTES + keyBytes;
   const sound = view.getUint32(0, true) === VERSION && group !== 0 && payload.length === keyEnd + confBytes;
-  if (!sound) throw malformed('a split record');
+  if (!sound) throw malformed('the split entry has an invalid version, group id or length');
   return { group, key: payload.subarray(HEAD_BYTES, keyEnd), conf: payload.subarray(keyEnd) };
 }

@@ -1,47 +1,52 @@
-// When shards split by themselves, and what is told of that.
+// Types and validators for automatic shard splits: the limits that trigger them, and how they are reported.
 import { UINT32_MAX } from '../base/limits.js';
 import { type Check, hasFields, isCount } from './json-forms.js';
 
-/** A shard that goes over one of these splits by itself. null: never for that reason. */
+/** The limits above which a shard splits automatically. */
 export interface SplitLimits {
-  /** Bytes of keys and values. */
+  /** The size limit, in bytes of keys and values. Null disables splitting by size. Default: 8 GiB. */
   readonly size: number | null;
-  /** Writes and linearizable reads in a second. */
+  /** The load limit, in writes and linearizable reads per second. Null disables splitting by load. Default: 50,000. */
   readonly load: number | null;
 }
 
 const SPLIT_LIMITS: SplitLimits = { size: 8 * 2 ** 30, load: 50_000 };
-/** What a user may choose. Shards are never joined, so a forgotten unit must not make thousands. Tests choose less. */
+/**
+ * The lowest limits that a user may set. Shards are never merged, so a value with a forgotten unit must not create
+ * thousands of them. Tests use lower limits.
+ */
 export const SPLIT_LIMITS_MIN = { size: 2 ** 20, load: 100 } as const;
 export const SPLIT_LIMIT_MAX = 2 ** 50;
 
-/** A limit that a shard has gone over. */
+/** A split limit that a shard has exceeded. */
 export interface Excess {
+  /** Which limit was exceeded. */
   readonly by: keyof SplitLimits;
   readonly limit: number;
 }
 
-/** Why there is a shard. */
+/** Describes the split that created a shard. */
 export interface ShardOrigin {
-  /** The shard that had its keys before. */
+  /** The id of the parent shard. */
   readonly from: number;
-  /** `hand`: somebody has asked for it. */
+  /** The cause of the split: an operator's request (`'manual'`), or the `'size'` or `'load'` limit. */
   readonly by: 'hand' | keyof SplitLimits;
-  /** What that shard had gone over; 0 if it was split by hand. */
+  /** The value of the limit that the parent exceeded, in the unit of {@link SplitLimits}. Zero for a manual split. */
   readonly limit: number;
 }
 
-/** A shard that is over a limit, and stays whole. */
+/** A shard that exceeds a split limit but cannot be split. */
 export interface Unsplit extends Excess {
+  /** The id of the shard. */
   readonly shard: number;
-  /** For people. It names no key. */
+  /** A human-readable explanation. It never contains a key. */
   readonly why: string;
 }
 
-/** In the order of their numbers in a ConfState. */
+/** The index of each cause is its number in an encoded ConfState. */
 export const SPLIT_CAUSES: readonly ShardOrigin['by'][] = ['hand', 'size', 'load'];
 
-/** A number of either limit. */
+/** Validates the numeric value of a size or load limit. */
 export const isLimit: Check = (value) => isCount(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
 const isChoice: Check = (value) => value === undefined || value === null || isLimit(value);
 export const areChosenLimits = hasFields({ size: isChoice, load: isChoice });
@@ -51,12 +56,12 @@ export const isOrigin = hasFields({
   limit: isCount,
 });
 
-/** Those in force, where these were chosen. */
+/** Returns the default limits with `overrides` applied. */
 export function splitLimitsOf(chosen: Partial<SplitLimits> = {}): SplitLimits {
   return { ...SPLIT_LIMITS, ...chosen };
 }
 
-/** Without what is undefined, or no limit at all. */
+/** Returns only `size` and `load`, and omits either if it is undefined. */
 export function chosenOf({
   size,
   load,

@@ -1,4 +1,4 @@
-// What a cluster says of itself: the JSON of a StatusReply. docs/protocol.md describes each field.
+// The types of the cluster status, which is the JSON of a StatusReply. docs/protocol.md describes each field.
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
@@ -7,9 +7,14 @@ import { malformed } from './table.js';
 import type { Vitals } from './vitals.js';
 
 /**
- * What a replica is doing. `blank`: it has never taken part and asks its peers before it does. `unknown`: the cluster
- * knows another uid in its place (an emptied disk). `removed`: the cluster goes on without it. `failed`: it has met an error that it cannot survive. `unreachable`:
- * it did not answer the replica that was asked.
+ * A node's role in the meta group, or the reason why it has none.
+ *
+ * - `leader`, `follower`, `candidate`, `preCandidate`: its Raft role.
+ * - `uninitialized`: it has never voted or acknowledged an entry, and is checking its identity with its peers.
+ * - `identityMismatch`: the cluster has recorded another directory id for its node id, for example after a disk wipe.
+ * - `removed`: it was removed from the cluster.
+ * - `failed`: it has stopped after a fatal error.
+ * - `unreachable`: it did not respond to the node that collected the status.
  */
 export type ReplicaRole =
   | 'leader'
@@ -22,120 +27,166 @@ export type ReplicaRole =
   | 'failed'
   | 'unreachable';
 
-/** Another replica, as one sees it. */
+/** One node's view of a peer. */
 export interface PeerStatus {
+  /** The peer's node id. */
   readonly id: number;
+  /** The peer's address, as host:port. */
   readonly address: string;
+  /** Whether the connections in both directions are established. */
   readonly connected: boolean;
-  /** 16 hex digits; null while nobody has vouched for one. */
+  /** The peer's directory id, as 16 hex digits. Null if none has been recorded yet. */
   readonly uid: string | null;
-  /** Why it does not take us in, or we do not take it in. */
+  /** The reason why one of the two nodes rejected the other's handshake, as `CODE: reason`. */
   readonly refused?: string;
-  /** Why the last attempt to connect has failed. */
+  /** The reason why the last connection attempt failed. */
   readonly unreachable?: string;
-  /** Seen by a leader: the last log index that it holds durably, and how it is sent the rest: probe, replicate, snapshot. */
+  /** The highest log index that is known to be durable on the peer. Only a leader reports it. */
   readonly match?: number;
+  /** How the leader replicates to the peer: `'probe'`, `'replicate'` or `'snapshot'`. Only a leader reports it. */
   readonly sending?: string;
-  /** Seen by a leader: it is so far behind that the log is no longer kept for it. */
+  /** True if the peer lags so far that the leader no longer retains log entries for it. Only a leader reports it. */
   readonly outrun?: boolean;
 }
 
-/** One replica, as it was seen by the one that answered. Fields that nobody could tell are absent. */
+/** The status of one node. Optional fields are absent if they could not be determined, as for an unreachable node. */
 export interface ReplicaStatus {
+  /** The node id. */
   readonly id: number;
-  /** Where clients reach it: host:port. */
+  /** The node's client address, as host:port. */
   readonly address: string;
+  /** Whether the node responded to the node that collected the status. */
   readonly reachable: boolean;
+  /** The node's role in the meta group, or the reason why it has none. */
   readonly role: ReplicaRole;
+  /** The node's current Raft term in the meta group. */
   readonly term?: number;
+  /** The highest index of the meta group's log that the node knows to be committed. */
   readonly commitIndex?: number;
+  /** The highest index of the meta group's log that the node has applied. */
   readonly appliedIndex?: number;
-  /** Bytes of log on disk. */
+  /** The size of the log on disk, in bytes. */
   readonly logBytes?: number;
+  /** The size of the key-value data on disk, in bytes. */
   readonly storeBytes?: number;
+  /** The size of the snapshot files on disk, in bytes. */
   readonly snapshotBytes?: number;
-  /** The last entry in the last complete snapshot there; 0: there is none. */
+  /** The last log index in the node's latest complete snapshot. Zero if it has no snapshot. */
   readonly snapshotIndex?: number;
-  /** A snapshot is being installed. */
+  /** True while the node installs a snapshot. */
   readonly installing?: boolean;
+  /** True if the node's disk is full. */
   readonly diskFull?: boolean;
-  /** Shards of which it has a replica, and those of them that it leads. */
+  /** The number of shards that have a replica on this node. */
   readonly shardsHeld?: number;
+  /** The number of shards that this node leads. */
   readonly shardsLed?: number;
-  /** Shards that it has no leader of, or has not caught up with: while there are any, the next node should not be stopped. */
+  /**
+   * The number of local replicas that have no leader or have not caught up. In a rolling restart, wait until this is
+   * zero before stopping the next node.
+   */
   readonly shardsBehind?: number;
-  /** Shards that it leads, and that are not split although they are over a limit. Of many, the first ones. */
+  /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
   readonly unsplit?: readonly Unsplit[];
-  /** Shards that it leads, some of whose keys have waited for seconds for a transaction in the shard `home`. */
+  /**
+   * The shards that this node leads and in which a cross-shard transaction has held locks for several seconds.
+   * `coordinator` is the shard that must decide the transaction.
+   */
   readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
-  /** Of eraft, and the highest feature level that it understands. */
+  /** The node's eraft version. */
   readonly version?: string;
+  /** The highest feature level that the node supports. */
   readonly featureLevelMax?: number;
-  /** Where Redis clients reach it, if they can. */
+  /** The address of the node's Redis listener. Absent if it has none. */
   readonly redisAddress?: string;
-  /** Absent without TLS. */
+  /** The state of the node's certificates. Absent if TLS is disabled. */
   readonly tls?: TlsStatus;
-  /** Absent without access control. */
+  /** Present if access control is enabled. */
   readonly auth?: true;
-  /** Why it does not take part, or what else its operator should know. */
+  /** The reason why the node is not participating, or another warning for the operator. */
   readonly problem?: string;
+  /** The node's view of each of its peers. */
   readonly peers?: readonly PeerStatus[];
+  /** Health measurements, which `eraft doctor` evaluates. */
   readonly vitals?: Vitals;
-  /** Its clock is ahead of that of the replica that answered by at least so much; negative: behind. */
+  /**
+   * A lower bound on how far the node's clock is ahead of the responding node's, in milliseconds. Negative if it is
+   * behind.
+   */
   readonly clockAheadMs?: number;
-  /** Newer replicas say more. */
+  /** Newer versions of eraft may report additional fields. */
   readonly [more: string]: unknown;
 }
 
-/** A shard as JSON tells it, here and in answers to `GET /v1/cluster/shards`. */
+/** One shard, as it appears in the cluster status and in the response to `GET /v1/cluster/shards`. */
 export interface ShardStatus {
+  /** The shard's id, which is also the id of its Raft group. */
   readonly id: number;
-  /** Its first key; '': from the first of all. */
+  /** The inclusive start key. Empty for the first shard. */
   readonly start: JsonBytes;
-  /** The first key behind it; null: it goes on to the last of all. */
+  /** The exclusive end key. Null for the last shard. */
   readonly end: JsonBytes | null;
-  /** The nodes that have it, and those that are getting it. */
+  /** The ids of the nodes that have a voting replica. */
   readonly nodes: readonly number[];
+  /** The ids of the nodes that are still receiving the shard and do not vote yet. */
   readonly learners: readonly number[];
-  /** null: nobody is known to lead it. */
+  /** The leader's node id, or null if no leader is known. */
   readonly leader: number | null;
-  /** On the disk of each node, about. */
+  /** The approximate size of one replica on disk, in bytes. */
   readonly bytes: number;
-  /** Why there is this shard; null: the store was never split. */
+  /** The split that created the shard. Null if the cluster has never been split. */
   readonly origin?: ShardOrigin | null;
-  /** Somebody has said where it is to live. Not told in a status. */
+  /**
+   * True if an operator has pinned the shard to specific nodes. The cluster status omits this and the next two fields.
+   */
   readonly pinned?: boolean;
+  /** The nodes to which the shard is pinned. It may still be moving to them. */
   readonly wanted?: readonly number[];
+  /** The node that an operator has chosen as the preferred leader, or null if there is none. */
   readonly wantedLeader?: number | null;
 }
 
+/**
+ * The status of a cluster, as one node collected it from all nodes.
+ *
+ * @example
+ * const { leader, nodes } = await store.status();
+ * const unreachable = nodes.filter((node) => !node.reachable);
+ */
 export interface ClusterStatus {
-  /** 32 hexadecimal digits. */
+  /** The cluster's id, as 32 hexadecimal digits. */
   readonly clusterId: string;
-  /** The leader's replica id; null: none is known. */
+  /** The node id of the meta group's leader, or null if no leader is known. */
   readonly leader: number | null;
-  /** The replica that was asked. */
+  /** The id of the node that collected this status. */
   readonly answeredBy?: number;
-  /** In force, as far as the replica that answered knows. docs/upgrades.md */
+  /** The active feature level, as the responding node knows it. See docs/upgrades.md. */
   readonly featureLevel?: number;
+  /** The status of every node, including unreachable ones. */
   readonly replicas: readonly ReplicaStatus[];
-  /** Those of them that do not vote. */
+  /** The ids of the nodes that do not vote in the meta group. */
   readonly learners?: readonly number[];
-  /** In the order of their keys, once the store was split. Of very many, the first ones: `shardCount` is the number of all. */
+  /** The shards in key order. Absent before the first split. The list is truncated if there are very many shards. */
   readonly shards?: readonly ShardStatus[];
+  /** The total number of shards, including any that `shards` omits. */
   readonly shardCount?: number;
+  /** The active limits above which shards split automatically. */
   readonly splitLimits?: SplitLimits;
 }
 
-/** Reads the JSON of a StatusReply. @throws ERAFT_BAD_REQUEST when it is not a ClusterStatus */
+/**
+ * Parses the JSON of a StatusReply.
+ *
+ * @throws ERAFT_BAD_REQUEST if it is not a `ClusterStatus`.
+ */
 export function parseClusterStatus(json: string): ClusterStatus {
   let value: unknown;
   try {
     value = JSON.parse(json);
   } catch {
-    throw malformed('status that is not JSON');
+    throw malformed('the status is not valid JSON');
   }
-  if (!isClusterStatus(value)) throw malformed('status with missing fields');
+  if (!isClusterStatus(value)) throw malformed('the status lacks required fields');
   return value;
 }
 

@@ -1,5 +1,5 @@
-// Requests for the cluster's own rows, which the first group holds once there are several shards. Keys and values are text.
-// The row of the users is there before that, too.
+// Encodes requests for system keys, whose keys and values are strings. The meta group holds system keys after the first
+// split. Only the `users` key also exists before it.
 import { Builder } from 'flatbuffers';
 import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
@@ -15,10 +15,14 @@ export type SystemCommand =
 const KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
 const PAGE_BYTES = 1024 * 1024;
 
-/** Of the field `system` in the body of each kind of frame that has it. */
+/** The table slot of the `system` field, by frame kind. */
 const SYSTEM_SLOT: Readonly<Record<number, number>> = { [FRAME.write]: 6, [FRAME.read]: 5, [FRAME.scan]: 9 };
 
-/** Is it about these rows, instead of the keys of clients? @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns whether a request addresses system keys instead of client keys.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function isSystemRequest(kind: number, body: Uint8Array): boolean {
   const slot = SYSTEM_SLOT[kind];
   return slot !== undefined && new TableReader(body).u8(slot) !== 0;
@@ -31,24 +35,27 @@ interface Part {
   readonly number: number;
 }
 
-/** The whole frame. All of them happen, or none: when `absent` is there already. Without it there is one result for each. */
+/**
+ * Encodes a write frame. If `requiredAbsentKey` is given, the commands form one transaction, which fails if that key
+ * exists. Otherwise they are separate commands, each with its own result.
+ */
 export function encodeSystemWrite(commands: readonly SystemCommand[], absent = ''): Uint8Array {
   const parts = commands.map(partOf);
   if (absent === '') return framed(parts, 0);
   return framed([{ kind: KIND.absent, key: absent, value: '', number: 0 }, ...parts], parts.length + 1);
 }
 
-/** The whole frame. A page of the rows from `first` on that are less than `end`. @param reverse - the last ones first */
+/** Encodes a frame that requests one page of the system keys in [first, end). */
 export function encodeSystemScan(first: string, end: string, limit: number, reverse = false): Uint8Array {
   return scanOf(first, end, limit, reverse, false);
 }
 
-/** The whole frame. A page with the row of the users, if there is one. */
+/** Encodes a frame that reads the `users` key. The page is empty if the key does not exist. */
 export function encodeUsersScan(keysOnly: boolean): Uint8Array {
   return scanOf('users', '', 1, false, keysOnly);
 }
 
-/** The whole frame. Replaces the row of the users, if it has this revision. */
+/** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
 export function encodeUsersWrite(revision: number, value: string): Uint8Array {
   return framed([{ kind: KIND.users, key: '', value, number: revision }], 0);
 }
@@ -75,7 +82,9 @@ function partOf(command: SystemCommand): Part {
   return { kind: KIND.increment, key: command.increment, value: '', number: 1 };
 }
 
-/** @param transacted - so many parts make one transaction; 0: they are commands of their own */
+/**
+ * @param subCommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
+ */
 function framed(parts: readonly Part[], transacted: number): Uint8Array {
   const b = new Builder(1024);
   const data = CommandBatch.createDataVector(b, Buffer.from(parts.map(({ key, value }) => key + value).join('')));

@@ -1,63 +1,86 @@
-// Users, and what is asked about them: JSON in a frame, since it is rare. docs/protocol.md describes each field.
+// The types of users and tokens, and the decoder for user management requests. The requests are infrequent, so they are
+// encoded as JSON. docs/protocol.md describes each field.
 import { createHash } from 'node:crypto';
 import { isWellFormed, type JsonBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { KiB } from '../base/limits.js';
 import { decodeJson } from './json-frames.js';
 
-/** Each node counts for itself. Absent: no limit. */
+/** A user's quotas. Each node enforces them separately. An absent field means no limit. */
 export interface UserLimits {
-  /** Each key or range that is read or written counts as one. */
+  /** The maximum number of requests per second. Each key or range that is read or written counts as one request. */
   readonly requestsPerSecond?: number;
-  /** Of requests and answers together. */
+  /** The maximum number of bytes per second, counting both requests and responses. */
   readonly bytesPerSecond?: number;
-  /** Of clients and of Redis, and HTTP requests that are being answered. */
+  /** The maximum number of client connections, Redis connections and in-flight HTTP requests together. */
   readonly connections?: number;
-  /** And subscriptions of Redis. */
+  /** The maximum number of watches and Redis subscriptions together. */
   readonly watches?: number;
 }
 
-/** What a user may do. */
+/**
+ * A user's permissions and quotas.
+ *
+ * @example
+ * const rights: Partial<Rights> = { read: ['config/'], write: ['jobs/'], limits: { requestsPerSecond: 1_000 } };
+ */
 export interface Rights {
-  /** Prefixes of the keys that it may read and watch; '' is all keys. Text, or `{ base64 }` for other bytes. */
+  /**
+   * The key prefixes that the user may read and watch. An empty prefix matches all keys. Each prefix is a string, or `{
+   * base64 }` for binary data. At most 32 prefixes of up to 256 bytes each.
+   */
   readonly read: readonly JsonBytes[];
-  /** Of those that it may write as well. */
+  /** The key prefixes that the user may write as well as read. The format and limits are those of `read`. */
   readonly write: readonly JsonBytes[];
-  /** It sees metrics, status, nodes and shards. */
+  /** Whether the user may view metrics, status, nodes and shards. */
   readonly monitor: boolean;
-  /** It may do everything: all keys, the cluster, backups and users. */
+  /** Whether the user has all permissions: all keys, cluster changes, backups and user management. */
   readonly admin: boolean;
-  /** A client certificate whose common name is the user's name does in the place of a token. */
+  /**
+   * Whether the user may authenticate with a client certificate whose common name is the user's name, instead of a
+   * token.
+   */
   readonly certificate: boolean;
+  /** The user's quotas. */
   readonly limits: UserLimits;
 }
 
-/** What can be told of a token. Times are Unix time in ms. */
+/** The metadata of an access token. The token itself cannot be retrieved after it was issued. */
 export interface TokenInfo {
+  /** The id with which the token can be revoked: the first 12 hex digits of its SHA-256 hash. */
   readonly id: string;
+  /** When the token was issued, as Unix time in milliseconds. */
   readonly createdAt: number;
-  /** null: never. */
+  /** When the token expires, as Unix time in milliseconds. Null if it never expires. */
   readonly expiresAt: number | null;
 }
 
+/** A user account, with its permissions and tokens. */
 export interface User extends Rights {
+  /** The user's unique name. */
   readonly name: string;
+  /** The user's access tokens. */
   readonly tokens: readonly TokenInfo[];
 }
 
-/** A caller, as the node sees it that was asked. */
+/** The caller's identity and permissions, as the responding node sees them. */
 export interface Whoami extends Rights {
+  /** The caller's user name. */
   readonly name: string;
-  /** false: nobody has asked who it is. */
+  /** False if the caller was not required to authenticate. */
   readonly authenticated: boolean;
-  /** With which it came, if that is a user's. */
+  /** The user token with which the caller authenticated. Null if it used other credentials or none. */
   readonly token: TokenInfo | null;
 }
 
+/** Expiry options for issuing a token. */
 export interface TokenTimes {
-  /** The token expires after so many milliseconds. Default: never. */
+  /** The new token's lifetime in milliseconds, from 1 ms to 100 years. Default: it never expires. */
   readonly ttlMs?: number | undefined;
-  /** The other tokens of the user expire after so many, at the latest. Default: they stay as they are. */
+  /**
+   * Makes the user's other tokens expire within this many milliseconds, from 0 to 100 years. Use it to rotate tokens.
+   * Default: the other tokens are unchanged.
+   */
   readonly retireMs?: number | undefined;
 }
 
@@ -69,21 +92,21 @@ export type UserChange = { readonly name: string } & (
 );
 
 export type UsersRequest =
-  /** `change`: drawn by who asks. A request that comes again is done once. */
+  /** `change` is a random id that the client chooses, so that a retried request is applied only once. */
   | (UserChange & { readonly change: string })
-  /** `refresh`: the node is to know the users of now before it answers. */
+  /** `refresh` makes the node load the latest users from the leader before it responds. */
   | { readonly what: 'list' | 'whoami' | 'refresh' };
 
 export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: false, certificate: false, limits: {} };
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
 export const TOKEN_MS_MAX = 100 * 365 * 86_400_000;
 
-/** Of each list. Both together are a fence: proto/command.fbs. */
+/** The limit for each of `read` and `write`. Both lists together must fit in an ACL scope (proto/command.fbs). */
 const PREFIXES_MAX = 32;
 const PREFIX_BYTES_MAX = 256;
 const LIMIT_NAMES = ['requestsPerSecond', 'bytesPerSecond', 'connections', 'watches'];
 
-/** Tokens are random and long, so a quick hash without salt keeps them. */
+/** Hashes a token for storage. Tokens are long and random, so a fast hash without a salt is sufficient. */
 export function hashOfToken(token: string): string {
   return createHash('sha256').update(token).digest('hex');
 }
@@ -96,7 +119,11 @@ export function bytesOfPrefix(prefix: JsonBytes): Buffer {
   return typeof prefix === 'string' ? Buffer.from(prefix) : Buffer.from(prefix.base64, 'base64');
 }
 
-/** No message repeats what was given: it may be a token in the wrong place. @throws ERAFT_BAD_REQUEST */
+/**
+ * Decodes and validates a request. Error messages never echo the input, which could be a misplaced token.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function decodeUsersRequest(body: Uint8Array): UsersRequest {
   const asked = fieldsOf(decodeJson(body, USERS_REQUEST_BYTES_MAX), 'the request');
   const { what } = asked;
@@ -115,23 +142,23 @@ export function decodeUsersRequest(body: Uint8Array): UsersRequest {
       return { what, name, change, hash: digits(asked.hash, 64, 'hash'), ttlMs, retireMs };
     }
     case 'revoke':
-      return { what, name, change, id: digits(asked.id, 12, 'the id of a token') };
+      return { what, name, change, id: digits(asked.id, 12, 'the token id') };
     default:
-      return refuse('that cannot be asked about users');
+      return refuse('unknown user request type');
   }
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function checkedName(name: unknown): string {
   if (typeof name === 'string' && /^(?!eraft_.{43})[a-z\d][\w.@-]{0,63}$/i.test(name)) return name;
-  return refuse('the name of a user has 1 to 64 letters, digits and signs of _.@-, and is no token');
+  return refuse('a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token');
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function checkedRights(given: unknown): Partial<Rights> {
   const rights = fieldsOf(given, 'the rights');
   for (const [name, value] of Object.entries(rights)) {
-    if (!Object.hasOwn(NO_RIGHTS, name)) refuse(`the rights of a user are ${Object.keys(NO_RIGHTS).join(', ')}`);
+    if (!Object.hasOwn(NO_RIGHTS, name)) refuse(`unknown permission; the valid ones are ${Object.keys(NO_RIGHTS).join(', ')}`);
     if (name === 'limits') checkLimits(value);
     else if (name === 'read' || name === 'write') checkPrefixes(value, name);
     else if (typeof value !== 'boolean') refuse(`${name} must be true or false`);
@@ -141,7 +168,7 @@ export function checkedRights(given: unknown): Partial<Rights> {
 
 function checkLimits(given: unknown): void {
   for (const [name, value] of Object.entries(fieldsOf(given, 'limits'))) {
-    if (!LIMIT_NAMES.includes(name)) refuse(`the limits of a user are ${LIMIT_NAMES.join(', ')}`);
+    if (!LIMIT_NAMES.includes(name)) refuse(`unknown user limit; the valid ones are ${LIMIT_NAMES.join(', ')}`);
     whole(value, 1, Number.MAX_SAFE_INTEGER, name);
   }
 }
@@ -150,14 +177,14 @@ function checkPrefixes(list: unknown, name: string): void {
   const fits = (prefix: unknown): boolean => isJsonBytes(prefix) && bytesOfPrefix(prefix).length <= PREFIX_BYTES_MAX;
   if (Array.isArray(list) && list.length <= PREFIXES_MAX && list.every(fits)) return;
   refuse(
-    `${name} must be a list of at most ${PREFIXES_MAX} prefixes: text or { base64 }, of at most ${PREFIX_BYTES_MAX} bytes`,
+    `${name} must be a list of at most ${PREFIXES_MAX} prefixes, each a string or { base64 } of at most ${PREFIX_BYTES_MAX} bytes`,
   );
 }
 
-/** Strict: bad base64 would be no bytes, and so the prefix of all keys. */
+/** Accepts only canonical base64. Invalid base64 could decode to an empty prefix, which matches all keys. */
 function isJsonBytes(value: unknown): value is JsonBytes {
   if (typeof value === 'string') return isWellFormed(value);
-  const { base64, ...rest } = fieldsOf(value, 'a prefix that is no text');
+  const { base64, ...rest } = fieldsOf(value, 'a prefix that is not a string');
   if (typeof base64 !== 'string' || Object.keys(rest).length > 0) return false;
   return Buffer.from(base64, 'base64').toString('base64') === base64;
 }
@@ -170,7 +197,7 @@ function fieldsOf(value: unknown, what: string): Readonly<Record<string, unknown
 function whole(value: unknown, least: number, most: number, name: string): number | undefined {
   if (value === undefined) return undefined;
   if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) return value;
-  return refuse(`${name} must be a whole number from ${least} to ${most}`);
+  return refuse(`${name} must be an integer from ${least} to ${most}`);
 }
 
 function digits(value: unknown, count: number, name: string): string {

@@ -1,39 +1,51 @@
-// What a node measures of itself and its machine: `vitals` in its status. docs/doctor.md describes each field.
+// The health measurements in the `vitals` field of a node's status. docs/doctor.md describes each field.
 
-/** A replica that lacks committed entries, as the leader of its group sees it. */
+/** A follower that lacks committed entries, as its leader sees it. */
 export interface Lag {
+  /** The id of the shard. */
   readonly shard: number;
+  /** The id of the follower's node. */
   readonly node: number;
+  /** The number of committed entries that the follower lacks. */
   readonly entries: number;
-  /** It is being sent a copy of all data. */
+  /** True if the leader is sending it a snapshot. */
   readonly snapshot: boolean;
 }
 
+/** A node's measurements of itself and its machine. */
 export interface Vitals {
-  /** Its wall clock, in milliseconds since 1970. */
+  /** The node's wall clock, as Unix time in milliseconds. */
   readonly timeMs: number;
-  /** Tells one run of the node from the next: the counts below begin anew with each. */
+  /** When the node started, as Unix time in milliseconds. The counters below restart from zero when this changes. */
   readonly startedMs: number;
+  /** The time since the node started, in milliseconds. */
   readonly uptimeMs: number;
-  /** Commands that it has proposed as a leader. */
+  /** The number of commands that the node has proposed as a leader. */
   readonly writes: number;
-  /** Keys, and pages of scans. */
+  /** The number of keys and scan pages that the node has read. */
   readonly reads: number;
-  /** From proposal to answer. `counts` has one more than `bounds`, and is not cumulative. */
+  /**
+   * A histogram of the time from proposal to response, in seconds. `counts` is not cumulative, and has one more element
+   * than `bounds`.
+   */
   readonly writeSeconds: { readonly bounds: readonly number[]; readonly counts: readonly number[] };
-  /** The mean time of the log's syncs in the last minutes; since the start, if there were few. */
+  /**
+   * The mean WAL fsync time over the last five minutes, in milliseconds. If there were few fsyncs in that window, it is
+   * the mean since the node started.
+   */
   readonly syncMs: number;
-  /** How many syncs that mean is of. */
+  /** The number of fsyncs from which `syncMs` was computed. */
   readonly syncs: number;
-  /** For how long a sync has been running. */
+  /** How long the current fsync has been running, in milliseconds. */
   readonly syncPendingMs: number;
-  /** Of the first group, in the last minutes. */
+  /** The number of elections in the meta group in the last five minutes. */
   readonly elections: number;
-  /** `problem` in the status only tells how much of a snapshot has arrived. */
+  /** True if the status field `problem` only reports the progress of an incoming snapshot. */
   readonly receiving: boolean;
-  /** In the groups that it leads; of many, the worst. */
+  /** The lagging followers in the groups that this node leads, worst first. At most 64 are listed. */
   readonly lags: readonly Lag[];
-  /** Absent where the system does not tell. */
+  /** The number of open file descriptors, and their limit. Absent if the operating system does not report them. */
   readonly files?: { readonly open: number; readonly max: number } | undefined;
+  /** The free and total bytes of the data directory's file system. Absent if they are unavailable. */
   readonly disk?: { readonly freeBytes: number; readonly bytes: number } | undefined;
 }
