@@ -1,8 +1,9 @@
+// Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery.
 import { EraftError } from '../base/errors.js';
 import { eraftError, loadAddon } from './native.js';
 import { engineOptions, type StorageOptions } from './options.js';
 
-/** A group in a log that was inspected. */
+/** The state of one group in an inspected WAL. */
 export interface InspectedLogGroup {
   readonly group: number;
   readonly term: number;
@@ -15,7 +16,7 @@ export interface InspectedLogGroup {
   readonly lastTime: number;
   readonly nextRevision: number;
   readonly recordBytes: number;
-  /** Absent: no membership was saved. `conf`: a ConfState in hexadecimal digits. */
+  /** `conf` is a hex-encoded ConfState. Both fields are absent if no membership was saved. */
   readonly confIndex?: number;
   readonly conf?: string;
 }
@@ -25,36 +26,39 @@ export interface InspectedSnapshot {
   readonly version: number;
   readonly id: string;
   readonly founders: string;
-  /** The id of the cluster; '': it had none yet. */
+  /** The cluster id, or '' if the cluster had none yet. */
   readonly cluster: string;
   readonly group: number;
   readonly index: number;
   readonly term: number;
-  /** Log time, ms. */
+  /** The log time in milliseconds. */
   readonly time: number;
   readonly revision: number;
   readonly nextRevision: number;
-  /** The keys that the group had, from `start` on that are less than `end`, in hexadecimal digits. */
+  /** The group's key range [start, end), hex-encoded. */
   readonly start: string;
   readonly end: string;
   readonly system: boolean;
   readonly confIndex: number;
-  /** In hexadecimal digits; '' if none was saved. */
+  /** The hex-encoded membership, or '' if none was saved. */
   readonly conf: string;
-  /** Of the file. */
+  /** The size of the file. */
   readonly bytes: number;
-  /** Those with rows: header and trailer do not count. */
+  /** The number of data chunks, excluding the header and trailer. */
   readonly chunks: number;
   readonly rows: number;
   readonly rawBytes: number;
   readonly keys: number;
   readonly sessions: number;
   readonly largestValueBytes: number;
-  /** Which keys a store would lack that is made of this file; '': none. Absent where a store keeps it for itself. */
+  /**
+   * A description of the keys that a store restored from this file would lack, or '' if it is complete. Absent for a
+   * node's internal snapshots.
+   */
   readonly missing?: string;
 }
 
-/** A file with the snapshots of several shards, in the order of their keys. */
+/** A backup file that holds the snapshots of several shards, in key order. */
 export interface InspectedBackup {
   readonly kind: 'backup';
   readonly snapshots: readonly InspectedSnapshot[];
@@ -68,15 +72,15 @@ export interface InspectedLog {
   readonly groups: readonly InspectedLogGroup[];
 }
 
-/** A group of a store, as flushed: the log has what is behind it. */
+/** The flushed state of one group in the store. Later entries are only in the WAL. */
 export interface InspectedStoreGroup {
   readonly group: number;
   readonly index: number;
   readonly term: number;
   readonly revision: number;
-  /** The id of the cluster; '': it has none yet. */
+  /** The cluster id, or '' if the cluster has none yet. */
   readonly cluster: string;
-  /** Its keys, from `start` on that are less than `end`, in hexadecimal digits. `system`: they are the cluster's own. */
+  /** The group's key range [start, end), hex-encoded. `system` is true if the group holds system keys. */
   readonly start: string;
   readonly end: string;
   readonly system: boolean;
@@ -91,17 +95,21 @@ export interface InspectedFolder {
   readonly replica: number;
   readonly uid: string;
   readonly blank: boolean;
-  /** Id of the snapshot that the folder was made of; absent: it was begun empty. */
+  /** The id of the snapshot from which the directory was restored. Absent if the directory started empty. */
   readonly backup?: string;
   readonly log?: InspectedLog;
-  /** null: nothing was ever flushed. */
+  /** Null if the store has never been flushed. */
   readonly store: readonly InspectedStoreGroup[] | null;
   readonly snapshots: readonly InspectedSnapshot[];
 }
 
 export type Inspected = InspectedSnapshot | InspectedBackup | InspectedLog | InspectedFolder;
 
-/** The snapshots of a backup, and which keys they lack. @throws EraftError ERAFT_CONFIG when it is none */
+/**
+ * Returns the snapshots in a backup, and a description of the keys that it lacks.
+ *
+ * @throws {@link EraftError} `ERAFT_CONFIG` if `path` is not a backup.
+ */
 export async function inspectBackup(path: string): Promise<Omit<InspectedBackup, 'kind'>> {
   const found = await inspectFiles(path);
   if (found.kind === 'backup') return found;
@@ -110,11 +118,11 @@ export async function inspectBackup(path: string): Promise<Omit<InspectedBackup,
 }
 
 /**
- * Says what is in a backup or a snapshot, in the folder of a log, or in a data folder; reads and verifies all of it, on another
- * thread, and changes nothing. Of a folder that is in use, what is being written may look damaged.
+ * Reads and verifies a backup, a snapshot, a WAL directory or a data directory, and describes its contents. It runs on
+ * another thread and changes nothing. If the directory is in use, data that is being written may appear corrupt.
  *
- * @throws EraftError (rejects) ERAFT_DATA_DAMAGED with the place, ERAFT_DATA_VERSION, ERAFT_IO, ERAFT_CONFIG when the path is
- * none of these
+ * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` with the location of the corruption, `ERAFT_DATA_VERSION`,
+ *   `ERAFT_IO`, or `ERAFT_CONFIG` if the path is none of these kinds.
  */
 export async function inspectFiles(path: string): Promise<Inspected> {
   try {
@@ -125,12 +133,17 @@ export async function inspectFiles(path: string): Promise<Inspected> {
 }
 
 /**
- * Makes a data folder, absent or empty, of the backup `file`: that of replica `options.replica` in a new cluster, whose
- * membership is `conf`. It is opened with `options.founders`; its own are made of those and of the backup's id, so each replica of
- * the new cluster is made of the same file. Revisions and log go on behind those of the backup. A crash leaves an empty folder, one that is refused, or the restored one.
+ * Restores the backup `file` into an absent or empty data directory, for one node of a new cluster with the membership
+ * `conf`. Revisions and log indexes continue from the backup.
  *
- * @throws EraftError (rejects) ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for such a file, ERAFT_CONFIG for a folder that is not
- * empty: nothing has changed then; ERAFT_IO, ERAFT_DISK_FULL: empty the folder and try again
+ * The directory is later opened with the bootstrap id in `options`. The id that it presents to peers also includes the
+ * backup's id, so all nodes of the new cluster must be restored from the same file.
+ *
+ * After a crash, the directory is empty, fully restored, or rejected when it is opened.
+ *
+ * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` or `ERAFT_DATA_VERSION` for an unusable file, or `ERAFT_CONFIG` for a
+ *   non-empty directory; nothing has changed in these cases. After `ERAFT_IO` or `ERAFT_DISK_FULL`, empty the directory
+ *   and retry.
  */
 export async function restoreFolder(
   file: string,
@@ -145,16 +158,16 @@ export async function restoreFolder(
 }
 
 /**
- * Makes a folder for a new cluster, whose membership is `conf`, out of all that the open storage `survivor` holds,
- * committed or not. It takes the place of the survivor's folder when that is opened the next time, with the same
- * `replica` and `founders` as before.
+ * Performs unsafe recovery: builds a data directory for a new cluster with the membership `conf`, from all data of a
+ * surviving node, including uncommitted entries. The new directory replaces the survivor's the next time that it is
+ * opened with the same node id and bootstrap id.
  *
- * @param survivor - its `token`
- * @param snapshots - ids of those that go beyond the log of their group
- * @param options - `dir` is the survivor's
- * @returns where the old data are kept then
- * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL: nothing
- * was changed
+ * @param survivorToken - The `token` of the survivor's open storage.
+ * @param snapshotIds - The snapshots that are ahead of their group's log.
+ * @param options - `dir` is the survivor's data directory.
+ * @returns The path at which the old data is kept after the swap.
+ * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
+ *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
  */
 export async function recoverFolder(
   survivor: number,

@@ -1,10 +1,11 @@
-// ts/storage: the log, the state machine and the snapshots of one data folder, and the border to the native engine behind them.
+// The WAL, state machine and snapshots of one data directory, as a TypeScript interface to the Rust storage engine.
 //
-// In:   sealed records to submit, indexes to apply, reads; once per event-loop turn.
-// Out:  tickets, and through `poll` how far disk and state machine are; results and answers as bytes.
-// Not:  which entries are committed, who leads (ts/raft, ts/host); what a batch means (Rust verifies and applies it).
-// May import: ts/base, and the addon through native.ts, the only loader.
-// Start at storage.ts, then log-store.ts, state-machine.ts and snapshot-store.ts.
+// Once per turn, the caller submits encoded records, indexes to apply, and reads. It gets back WAL sequence numbers and
+// encoded results, and learns from `poll` how far writes are durable and applied. This layer does not decide which
+// entries are committed (ts/raft, ts/host), and does not interpret commands, which Rust verifies and applies. It
+// imports only ts/base, and loads the native addon only through native.ts.
+//
+// Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 
 export {
   type Inspected,

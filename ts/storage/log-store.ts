@@ -1,10 +1,9 @@
 import { type Engine, translated } from './native.js';
 
-/** Bytes of a record before its payload. */
+/** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
-/** Record kinds. */
 export const RECORD_KINDS = { blank: 1, commands: 2, conf: 3, split: 4 } as const;
-/** Numbers that `inspect` writes for each record: see the offsets below. */
+/** The count of numbers that `inspectRecords` writes per record. `RECORD_INFO` gives the offset of each. */
 export const INSPECTED_NUMBERS = 8;
 export const INSPECTED = {
   index: 0,
@@ -18,16 +17,19 @@ export const INSPECTED = {
 } as const;
 
 /**
- * The replicated log of all groups of this process: one log, one order, one sync for what a turn submits.
+ * The WAL that all groups of a node share. Everything that is submitted in one turn shares one fsync.
  *
- * Byte ranges are lent for the length of a call. Nothing here waits for a disk; `fetch` answers later.
+ * Buffers are only borrowed for the duration of a call. No method blocks on disk I/O.
  */
 export interface LogStore {
-  /** The number of top-level commands of the CommandBatch bytes[start..end); below 0: -(wire number of the error). */
+  /**
+   * Verifies the CommandBatch in bytes[start..end). Returns its number of top-level commands, or the negated wire
+   * number of the error.
+   */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
-   * Completes the record whose payload ends at `payloadEnd`: header and checksum into the RECORD_HEADER_BYTES from
-   * `start`, zeros behind the payload, up to 7. Returns the end of the record.
+   * Finishes a record in place: writes its header and checksum to the RECORD_HEADER_BYTES at `start`, and pads the
+   * payload with zeros to a multiple of 8 bytes. Returns the end offset of the record.
    */
   seal(
     slab: Uint8Array,
@@ -42,37 +44,52 @@ export interface LogStore {
     count: number,
   ): number;
   /**
-   * Checks the records slab[start..end), checksums included, and writes INSPECTED_NUMBERS for each into `out`. Returns how
-   * many there are; -1 - offset (from `start`) of the first bad one.
+   * Verifies the records in buffer[start..end), including checksums, and writes RECORD_INFO_LENGTH numbers per record
+   * to `out`. Returns the number of records, or `-1 - offset` for the first invalid one, with `offset` relative to
+   * `start`.
    *
-   * @throws EraftError ERAFT_BAD_REQUEST when `out` is too small
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `out` is too small.
    */
   inspect(slab: Uint8Array, start: number, end: number, out: Float64Array): number;
   /**
-   * Queues hard states (quadruples group, term, vote, commit) and sealed records as one unit, hard states first. A first
-   * record within the log replaces what the log holds from there on. Copied before this returns. Returns the ticket:
-   * on disk when `Progress.durable` has reached it, some time after `write`.
+   * Copies hard states and sealed records into the write queue as one unit, with the hard states first. If the first
+   * record's index is already in the log, the log is truncated from that index. The write begins with `startWrite`.
    *
-   * @throws EraftError ERAFT_OVERLOADED (records only; nothing queued), ERAFT_FAILED, ERAFT_CLOSED, ERAFT_BAD_REQUEST
+   * @param hardStates - Four numbers per hard state: group, term, vote and commit.
+   * @returns The WAL sequence number. The submission is durable once `StorageProgress.durableSeq` reaches it.
+   * @throws {@link EraftError} `ERAFT_OVERLOADED` (only if there are records; nothing is queued), `ERAFT_FAILED`,
+   *   `ERAFT_CLOSED` or `ERAFT_BAD_REQUEST`.
    */
   submit(slab: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number;
   /**
-   * Has what was submitted written. Apart from `submit`, since it wakes the thread that writes, and where processors are
-   * few that one takes over at once: what can be done before, such as telling others, should be done before.
+   * Wakes the WAL thread to write the queued submissions. This is separate from `submit` because, on a machine with few
+   * cores, that thread preempts the caller, which should send its messages to peers first.
    */
   write(): void;
-  /** Queues the group's membership as of `index`; written soon. Returns the ticket. */
+  /** Queues a write of the group's membership as of `index`. Returns the WAL sequence number. */
   saveConf(group: number, index: number, conf: Uint8Array): number;
   /**
-   * Copies whole records [from, to] from memory into `out` at `outStart`, up to `maxBytes`, at least one. Returns the bytes
-   * written; 0: `from` is not in memory, ask `fetch`; -n: n bytes of room are needed.
+   * Copies whole records in [from, to] from the in-memory tail of the log to `out` at `outStart`. Copies at most
+   * `maxBytes`, but at least one record.
+   *
+   * @returns The number of bytes written. Zero if `from` is not in memory, in which case use `fetch`. A negative value
+   *   -n if `out` needs n bytes.
    */
   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number;
-  /** The same from disk, checksums verified: the records come through `Storage.answers`, under `tag`. */
+  /**
+   * Like `readTail`, but reads from disk and verifies checksums. The records arrive through `Storage.takeResponses`,
+   * under `tag`.
+   */
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void;
-  /** Nobody needs entries up to `index` any more. Never goes past what the state machine has flushed. */
+  /**
+   * Allows the entries up to `index` to be discarded. Compaction never passes the state machine's flushed index (safety
+   * rule 5).
+   */
   truncate(group: number, index: number): void;
-  /** The index before the first one that the log still holds. Whole files go, so it lags behind `truncate`. */
+  /**
+   * Returns the index before the first entry in the log. It lags behind `compact`, because only whole segments are
+   * deleted.
+   */
   compacted(group: number): number;
 }
 

@@ -1,4 +1,4 @@
-// `Storage` upon the addon.
+// Implements `Storage` with the native addon.
 
 import { EraftError, errorCodeOf } from '../base/errors.js';
 import { type LogStore, NativeLogStore } from './log-store.js';
@@ -23,12 +23,10 @@ import type {
 const PROGRESS_NUMBERS = 13;
 
 /**
- * Opens or formats a data folder.
+ * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
  *
- * Costs: reading the log, and opening RocksDB, on other threads.
- *
- * @throws EraftError (rejects) ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO,
- * ERAFT_CONFIG
+ * @throws {@link EraftError} `ERAFT_DATA_LOCKED`, `ERAFT_DATA_MISMATCH`, `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_VERSION`,
+ *   `ERAFT_IO` or `ERAFT_CONFIG`.
  */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   const gate = new Gate(options.onProgress);
@@ -40,16 +38,17 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
 }
 
 /**
- * Attaches this thread to a storage that another thread has open: results and answers come to whoever asked.
+ * Returns this thread's handle on a storage that another thread has opened. Results and responses are delivered to the
+ * handle that requested them.
  *
- * @throws EraftError ERAFT_CLOSED when none with this token is open
+ * @throws {@link EraftError} `ERAFT_CLOSED` if no open storage has this token.
  */
 export function attachStorage(token: number, onProgress: () => void): Storage {
   const gate = new Gate(onProgress);
   return translated(() => new NativeStorage(loadAddon().Engine.attach(token, gate.call), gate));
 }
 
-/** Lets onProgress through until `close` is called: a call may still be on its way from another thread then. */
+/** Forwards calls to `onProgress` until it is disabled, because a call from another thread may arrive after `close`. */
 class Gate {
   #onProgress: (() => void) | undefined;
   readonly call = (): void => this.#onProgress?.();

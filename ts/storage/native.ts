@@ -1,5 +1,5 @@
-// The only place that loads the native addon. `#native` resolves from the package root (package.json, "imports"), so
-// that sources and compiled files find the same one.
+// The only file that loads the native addon. `#native` resolves from the package root ("imports" in package.json), so
+// sources and compiled files load the same addon.
 
 import { createRequire } from 'node:module';
 import { ERRORS, EraftError, type ErrorCode } from '../base/errors.js';
@@ -21,16 +21,16 @@ export type {
   EngineStats,
 } from '#native';
 
-/** In a bundle as CommonJS, import.meta is empty and this file's name is that of the bundle. */
+/** In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle. */
 const require = createRequire(import.meta.url ?? __filename);
 
-/** Inside the package; then, for a bundle that eraft has become a part of, the package that is installed beside it. */
+/** Tried in order. The second one lets a bundled copy of eraft use the package that is installed next to the bundle. */
 const PLACES = ['#native', 'eraft/native'];
 
 /**
- * The native addon, loaded at the first call.
+ * Returns the native addon, and loads it on the first call.
  *
- * @throws EraftError ERAFT_CONFIG when there is none for this platform
+ * @throws {@link EraftError} `ERAFT_CONFIG` if no addon is available for this platform.
  */
 export function loadAddon(): Addon {
   const causes: unknown[] = [];
@@ -44,23 +44,26 @@ export function loadAddon(): Addon {
   throw new EraftError('ERAFT_CONFIG', describeMissing(causes), { cause: causes[0] });
 }
 
-/** What JavaScript cannot ask of the system's scheduler. */
+/** Returns the native functions that access the operating system's scheduler. */
 export function loadScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'> {
   return loadAddon();
 }
 
-/** A package that is not found at all means that this code has left it: then what the loader says of platforms is no help. */
+/**
+ * Explains why the addon failed to load. If no specifier resolves at all, this code has been bundled, and the advice
+ * about platform packages would not help.
+ */
 function describeMissing(causes: readonly unknown[]): string {
   const platform = `${process.platform}-${process.arch}`;
   const bundled = causes.every((cause) => LOST.has((cause as NodeJS.ErrnoException).code ?? ''));
   const [why, advice] = bundled
     ? [
-        'eraft was bundled, and a bundle cannot hold native code',
+        'eraft was bundled, and a bundle cannot contain native code',
         'install eraft where the bundle runs, or leave it out of the bundle (esbuild: --external:eraft)',
       ]
     : [
         firstLine(causes[0]),
-        `npm install eraft-${platform}${process.platform === 'linux' ? '-gnu' : ''} (npm leaves it out with --omit=optional, and sometimes by mistake), or build it in a clone: npm run build`,
+        `npm install eraft-${platform}${process.platform === 'linux' ? '-gnu' : ''} (npm skips it with --omit=optional, and sometimes because of an npm bug), or build it from source: npm run build`,
       ];
   return `eraft: the native addon cannot be loaded on ${platform}\n  why:  ${why}\n  do:   ${advice}\n  code: ERAFT_CONFIG; nothing was changed`;
 }
@@ -71,7 +74,10 @@ function firstLine(cause: unknown): string {
   return (cause instanceof Error ? cause.message : String(cause)).split('\n', 1)[0] ?? '';
 }
 
-/** What the addon threw, as an EraftError. Calls that throw have done nothing, so a write is not applied by them. */
+/**
+ * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
+ * native call that throws has had no effect, so the outcome is `not-applied`.
+ */
 export function eraftError(thrown: unknown): unknown {
   if (!(thrown instanceof Error) || EraftError.is(thrown)) return thrown;
   const { code } = thrown as { code?: unknown };
@@ -79,7 +85,7 @@ export function eraftError(thrown: unknown): unknown {
   return new EraftError(code as ErrorCode, thrown.message, { cause: thrown, outcome: 'not-applied' });
 }
 
-/** Turns what the addon throws into an EraftError. */
+/** Runs a native call, and rethrows its errors as `EraftError`. */
 export function translated<T>(call: () => T): T {
   try {
     return call();

@@ -1,18 +1,23 @@
 import { type Engine, translated } from './native.js';
 
-/** Which openings this data folder has been through, and what is noted of those of others. Kept in the folder; nothing here waits for a disk. */
+/**
+ * The persistent state for rollback detection: this data directory's incarnations, and the node's record of its peers'
+ * incarnations. No method blocks on disk I/O.
+ */
 export interface OpeningStore {
-  /** The number of this opening, 16 hexadecimal digits: no other one has it. Zeros when opened without `repair`. */
+  /** The unique id of the current incarnation, as 16 hex digits. All zeros if incarnations are not tracked. */
   readonly current: string;
-  /** Was that an opening of this folder? */
+  /** Returns whether `incarnation` is one of this data directory's. */
   has(opening: string): boolean;
-  /** What `setNotes` was last given, in this opening or an earlier one; empty: nothing. */
+  /**
+   * Returns the last value passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there is none.
+   */
   notes(): Uint8Array;
-  /** Keeps what is noted of other replicas. It is on disk soon, or lost without a word. */
+  /** Saves the node's record of its peers. The write is asynchronous and best-effort: a failure is not reported. */
   setNotes(notes: Uint8Array): void;
   /**
-   * This folder may have forgotten what it has promised: the next openings report it as damaged, until `Storage.setRepaired`. It is
-   * on disk soon, or lost without a word.
+   * Marks the directory as possibly rolled back, so that it may lack votes or entries that it acknowledged. Later
+   * starts report it as damaged until `Storage.setRepaired`. The write is asynchronous and best-effort.
    */
   setDoubt(why: string): void;
 }

@@ -6,45 +6,68 @@ import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import type { EngineOptions } from './native.js';
 
-/** How log and store use memory and disk. Sizes in bytes. */
+/** Settings for the memory and disk use of the WAL and the store. Sizes are in bytes. */
 export interface StorageTuning {
-  /** Of one log file: whole pages of 4096 bytes. Half of it must hold the largest record. Truncation frees whole files. */
+  /**
+   * The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. Log compaction deletes
+   * whole segments. Default: 64 MiB.
+   */
   readonly segmentBytes: number;
-  /** Log records kept in memory for replication and apply. */
+  /** The size of the recent log records that are cached in memory for replication and apply. Default: 64 MiB. */
   readonly tailBytes: number;
-  /** One write to the log takes no further record beyond this: how long a vote may wait for records. */
+  /**
+   * The size at which a WAL write stops taking further records. It bounds how long a vote waits for the disk. Default:
+   * 1 MiB.
+   */
   readonly frameBytesMax: number;
-  /** Write the log past the page cache, where the file system can. */
+  /** Whether to write the WAL with direct I/O, if the file system supports it. Default: true. */
   readonly directIo: boolean;
-  /** So long the event loop and the log's thread look for work before they sleep, while it mostly comes that soon. 0: never. */
+  /**
+   * How long the event loop and the WAL thread busy-poll before they sleep, in microseconds. They do so only while work
+   * usually arrives within that time. Default: 0, which disables busy polling.
+   */
   readonly pollMicros: number;
-  /** Memory for reads: three quarters for table blocks, the rest for values that were read lately. */
+  /**
+   * The size of the read caches: three quarters for RocksDB's block cache, and the rest for recently read values.
+   * Default: 128 MiB.
+   */
   readonly cacheBytes: number;
-  /** Data in memory before it is flushed to a table; up to three of them exist. */
+  /** The size of a RocksDB memtable. Up to three exist at a time. Default: 64 MiB. */
   readonly memtableBytes: number;
+  /** The compression of RocksDB's table files. Default: 'lz4'. */
   readonly compression: 'lz4' | 'zstd' | 'none';
-  /** Threads for reads that memory cannot answer. */
+  /** The number of threads for reads that miss the caches. Default: 2. */
   readonly readThreads: number;
-  /** A burst of log records up to this size may be applied on the JavaScript thread; 0: never. */
+  /** The maximum size of an apply batch that may run on the JavaScript thread. Zero disables this. Default: 64 KiB. */
   readonly inlineBytesMax: number;
-  /** Log bytes submitted and not yet on disk, above which submit refuses with ERAFT_OVERLOADED. */
+  /**
+   * The maximum size of the records that are queued for the WAL. Beyond it, writes fail with `ERAFT_OVERLOADED`.
+   * Default: 64 MiB.
+   */
   readonly queueBytesMax: number;
-  /** Results not yet taken, above which apply waits. */
+  /**
+   * The maximum size of the command results that are waiting to be collected. Beyond it, apply pauses. Default: 16 MiB.
+   */
   readonly resultsBytesMax: number;
-  /** Answers not yet taken, above which reads are answered with ERAFT_OVERLOADED. */
+  /**
+   * The maximum size of the read responses that are waiting to be collected. Beyond it, reads fail with
+   * `ERAFT_OVERLOADED`. Default: 64 MiB.
+   */
   readonly answersBytesMax: number;
-  /** Applied log bytes after which the store is flushed, so that the log can be truncated. */
+  /**
+   * The store is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB.
+   */
   readonly flushLogBytes: number;
-  /** Pinned views of scans at once. */
+  /** The maximum number of read snapshots that scans may hold at a time. Default: 64. */
   readonly viewsMax: number;
-  /** After which an unused pinned view is released. */
+  /** The time after which an unused read snapshot is released. Default: 10 minutes. */
   readonly viewIdleMs: number;
 }
 
 export const STORAGE_DEFAULTS: StorageTuning = {
   segmentBytes: 64 * MiB,
   tailBytes: 64 * MiB,
-  frameBytesMax: 1 * MiB, // some 1 ms of a solid state disk
+  frameBytesMax: 1 * MiB, // About 1 ms on an SSD.
   directIo: true,
   pollMicros: 0,
   cacheBytes: 128 * MiB,
@@ -57,13 +80,17 @@ export const STORAGE_DEFAULTS: StorageTuning = {
   answersBytesMax: 64 * MiB,
   flushLogBytes: 128 * MiB,
   viewsMax: 64,
-  viewIdleMs: 600_000, // a view ends with its client; this is for those that forget a scan and live on
+  viewIdleMs: 600_000, // Only for scans abandoned by a live client; a disconnect releases them earlier.
 };
 
-/** To sleep and to wake up again is much cheaper than to poll for longer. */
+/** Beyond this, sleeping and waking up is much cheaper than polling. */
 const POLL_MICROS_MAX = 10_000;
 
-/** What a user has given. Whether sizes fit each other is the addon's to say. @throws EraftError ERAFT_CONFIG */
+/**
+ * Checks the type and range of each setting. The addon checks that the sizes are consistent with each other.
+ *
+ * @throws {@link EraftError} `ERAFT_CONFIG` for an invalid setting.
+ */
 export function checkTuning(given: Optional<StorageTuning>): void {
   for (const [name, byDefault] of Object.entries(STORAGE_DEFAULTS)) {
     const value: unknown = Reflect.get(given, name) ?? byDefault;
@@ -72,9 +99,9 @@ export function checkTuning(given: Optional<StorageTuning>): void {
     };
     const isWhole = (most: number): boolean =>
       Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= most;
-    if (name === 'pollMicros' && !isWhole(POLL_MICROS_MAX)) refuse(`a whole number from 0 to ${POLL_MICROS_MAX}`);
-    if (typeof byDefault === 'number' && !isWhole(Number.MAX_SAFE_INTEGER)) refuse('a whole number of at least 0');
-    if (name === 'cacheBytes' && !isWhole(totalmem())) refuse(`no more than this machine's memory, ${totalmem()}`);
+    if (name === 'pollMicros' && !isWhole(POLL_MICROS_MAX)) refuse(`an integer from 0 to ${POLL_MICROS_MAX}`);
+    if (typeof byDefault === 'number' && !isWhole(Number.MAX_SAFE_INTEGER)) refuse('a non-negative integer');
+    if (name === 'cacheBytes' && !isWhole(totalmem())) refuse(`at most this machine's memory (${totalmem()} bytes)`);
     if (typeof value !== typeof byDefault) refuse(`a ${typeof byDefault}`);
   }
 }
@@ -82,36 +109,55 @@ export function checkTuning(given: Optional<StorageTuning>): void {
 type Optional<T> = { readonly [K in keyof T]?: T[K] | undefined };
 
 export interface StorageOptions extends Optional<StorageTuning> {
-  /** The data folder; created when absent. */
+  /** The data directory. It is created if it does not exist. */
   readonly dir: string;
-  /** 1 to 2^32 - 1. 0: whatever the folder holds; an empty one is refused with ERAFT_DATA_MISSING. */
+  /**
+   * The node id, from 1 to 2^32 - 1. Zero accepts the id stored in the directory, and an empty directory then fails
+   * with `ERAFT_DATA_MISSING`.
+   */
   readonly replica: number;
-  /** 16 hexadecimal digits, of a folder that is formatted. Default: random. */
+  /** The directory id to use if the directory is new, as 16 hex digits. Default: random. */
   readonly uid?: string | undefined;
-  /** 32 hexadecimal digits, the same for all who may begin a cluster together. '': whatever the folder holds, random when it is formatted (a store alone). */
+  /**
+   * The bootstrap id, as 32 hex digits. It is the same on all nodes of the initial cluster. '' accepts the stored id,
+   * or generates a random one for a new standalone store.
+   */
   readonly founders: string;
-  /** Called when there is something to poll, once until `poll`. Never keeps the process alive; never called when stepped. */
+  /**
+   * Called when there is progress to collect, at most once until the next `poll`. It does not keep the process alive,
+   * and is never called in stepped mode.
+   */
   readonly onProgress: () => void;
-  /** 'stepped': no threads; everything happens in `step`. For simulation. Default 'threads'. */
+  /** In 'stepped' mode, for the simulator, there are no threads and all work happens in `step`. Default: 'threads'. */
   readonly mode?: 'threads' | 'stepped' | undefined;
-  /** Name of an in-memory disk of this process, instead of the real one. For simulation. */
+  /** The name of an in-memory disk to use instead of the file system, for the simulator. */
   readonly memory?: string | undefined;
-  /** Refuse a folder that holds no store with ERAFT_DATA_MISSING, instead of beginning one there. Default false. */
+  /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
-  /** This replica has others, or may get some: note each opening (`OpeningStore`). Default: as `repair`. */
+  /**
+   * Whether to record each incarnation (see `IncarnationStore`). Needed if the node has or may get peers. Default: the
+   * value of `repair`.
+   */
   readonly noteOpenings?: boolean | undefined;
   /**
-   * Open a folder whose log is damaged, instead of refusing it with ERAFT_DATA_DAMAGED. It comes with what stands before the
-   * damage; the rest is set aside in the folder, and nothing is deleted. `GroupRecovery.damaged` then says what may be missing,
-   * at this and every later opening, until `Storage.setRepaired`: such a replica may neither vote nor acknowledge. For a replica
-   * with others that can give it everything back; one that is alone would lose what it has acknowledged. Default false.
+   * Whether to open a directory with a corrupt WAL, instead of failing with `ERAFT_DATA_DAMAGED`. Default: false.
+   *
+   * The log is recovered up to the corruption. The remainder is set aside in the directory, and nothing is deleted.
+   * `GroupRecovery.damaged` describes what may be missing, on every start until `Storage.setRepaired`, and until then
+   * the replica must neither vote nor acknowledge entries. Use this only if peers can resend the lost entries: a
+   * standalone store would lose acknowledged writes.
    */
   readonly repair?: boolean | undefined;
-  /** 64 hexadecimal digits of randomness, others at each opening. Default: from the operating system. */
+  /**
+   * Random input for the storage engine, as 64 hex digits. It must differ on each start. Default: from the operating
+   * system.
+   */
   readonly entropy?: string | undefined;
 }
 
-/** Every option explicit, as the addon wants them. Nothing is repaired: the addon refuses what cannot be. */
+/**
+ * Fills in the defaults, because the addon requires every option. Invalid values are passed on for the addon to reject.
+ */
 export function engineOptions(o: StorageOptions): EngineOptions {
   const memory = o.memory ?? '';
   return {

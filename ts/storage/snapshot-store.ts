@@ -1,81 +1,105 @@
 import { type Engine, type EngineSnapshot, translated } from './native.js';
 
-/** A complete snapshot: the state of a group after the record `index`, as a file. */
+/** A complete snapshot file, which holds a group's state after the entry at `index`. */
 export type Snapshot = Readonly<EngineSnapshot>;
 
-/** What a sender says of a snapshot before it comes; from `Snapshot`. */
+/** The description of a `Snapshot` that the sender transmits before its chunks. */
 export interface AnnouncedSnapshot {
-  /** 32 hexadecimal digits: whether two snapshots are one. */
+  /** The unique id of the snapshot, as 32 hex digits. */
   readonly id: string;
   readonly index: number;
   readonly term: number;
   readonly chunks: number;
-  /** Of the whole file. */
+  /** The size of the whole file. */
   readonly bytes: number;
 }
 
 const NO_CONF = new Uint8Array(0);
 
 /**
- * Snapshots of the groups of a data folder: made beside the work, sent and received chunk by chunk, installed as a whole.
+ * The snapshots of the groups in a data directory. They are created in the background, transferred in chunks, and
+ * installed atomically.
  *
- * Nothing here waits for a disk. What takes long is answered through `Storage.answers` under the caller's `tag`: status 0, or
- * the wire number of an error with its message. In stepped mode it is done by `Storage.step`, a chunk at a time.
+ * No method blocks on disk I/O. Slow operations respond through `Storage.takeResponses` under the caller's `tag`, with
+ * status 0 or with the wire number and message of an error. In stepped mode, `Storage.step` performs them one chunk at
+ * a time.
  *
- * Chunks are numbered from 0; the first and the last hold the header and what proves that all are there. Each carries its own
- * checksum. The bytes of all chunks, one behind the other, are the file: a backup (docs/snapshot-format.md).
+ * Chunks are numbered from 0, and each has its own checksum. The first is the header, and the last is a trailer that
+ * proves completeness. Their concatenation is the snapshot file, which is also a valid backup
+ * (docs/snapshot-format.md).
  */
 export interface SnapshotStore {
   /**
-   * Has a snapshot made of what is applied now, without stopping anything. Answered without bytes when it is durable and
-   * `latest` tells of it, or when the latest one is of the present already. One at a time for each group,
-   * and a few of all groups: else ERAFT_OVERLOADED.
-   * ERAFT_BAD_REQUEST when nothing is applied; ERAFT_DISK_FULL and ERAFT_IO leave nothing behind.
+   * Creates a snapshot of the applied state without pausing writes. The response is empty, and arrives once `latest`
+   * returns a durable snapshot of that state, which may be an existing one.
+   *
+   * Fails with `ERAFT_OVERLOADED` if the group, or too many groups, are already creating one, and with
+   * `ERAFT_BAD_REQUEST` if nothing is applied. `ERAFT_DISK_FULL` and `ERAFT_IO` leave no partial file.
    */
   create(group: number, tag: number): void;
   /**
-   * Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: a backup. It needs no space on this disk, and many
-   * may be read at once, else ERAFT_OVERLOADED. Answered with its number, u32 little-endian. ERAFT_BAD_REQUEST when nothing is applied.
+   * Opens a snapshot stream for a backup, which needs no local disk space. It reads from a cross-shard snapshot, or
+   * from the applied state if `crossShardId` is zero. The response is the stream id, as a little-endian u32.
+   *
+   * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
    */
   openStream(group: number, cut: number, tag: number): void;
-  /** The next bytes of it come as the answer; none: that was all. ERAFT_SNAPSHOT_LOST after `closeStream`. */
+  /**
+   * Responds with the next bytes of the stream, or with none at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
+   * `closeStream`.
+   */
   readStream(stream: number, tag: number): void;
-  /** Must be called in the end: an open stream keeps what is overwritten meanwhile on the disk. */
+  /** Must be called for every stream, because an open stream prevents overwritten data from being reclaimed. */
   closeStream(stream: number): void;
   /**
-   * The one that was completed last, made or received; null: there is none. Older ones go, and so does this one when the log
-   * has been cut beyond it; none of them while it is held. Allocates.
+   * Returns the most recently created or received snapshot, or null. Allocates.
+   *
+   * Older snapshots are deleted, and so is this one once the log is compacted past it, unless they are retained.
    */
   latest(group: number): Snapshot | null;
-  /** Keeps the snapshot until `release` was called as often, or the storage closes. False: it is gone. */
+  /**
+   * Prevents the snapshot's deletion until a matching `release`, or until the storage closes. Returns false if it is
+   * already deleted.
+   */
   hold(id: string): boolean;
   release(id: string): void;
   /**
-   * One chunk of a snapshot, checksum verified: its bytes come as the answer. ERAFT_SNAPSHOT_LOST: the snapshot is gone, send
-   * the latest; ERAFT_DATA_DAMAGED: it is damaged, and not offered any more: make another.
+   * Responds with one chunk of a snapshot, after verifying its checksum.
+   *
+   * Fails with `ERAFT_SNAPSHOT_LOST` if the snapshot was deleted; send the latest one instead. Fails with
+   * `ERAFT_DATA_DAMAGED` if it is corrupt; it is then withdrawn, and a new one must be created.
    */
   readChunk(id: string, chunk: number, tag: number): void;
   /**
-   * A snapshot is going to come. Answered with the number of the chunk that is wanted, u32 little-endian: behind what is kept of
-   * the same snapshot, also from before a restart; `chunks` when it is complete already. One at a time for each group: what
-   * is kept of another one goes. ERAFT_BAD_REQUEST when it is of no use, because as much is applied, or cannot be.
+   * Starts or resumes receiving a snapshot, also after a restart. The response is the number of the next chunk to send,
+   * as a little-endian u32, or `chunks` if the snapshot is complete. Any other partial snapshot of the group is
+   * deleted.
+   *
+   * Fails with `ERAFT_BAD_REQUEST` if the announcement is invalid or the snapshot is not ahead of the applied index.
    */
   receive(group: number, announced: AnnouncedSnapshot, tag: number): void;
   /**
-   * Chunk `chunk` of what the group receives is slab[start..end): copied before this returns, verified before it is written. Answered with the
-   * number of the next one, as `receive` is; `chunks`: all are there, verified and durable, and `install` may follow.
-   * ERAFT_BAD_REQUEST (not the one that is wanted) and ERAFT_DATA_DAMAGED change nothing; after ERAFT_DISK_FULL and
-   * ERAFT_IO begin again with `receive`.
+   * Copies a received chunk from buffer[start..end), then verifies and writes it. The response is the number of the
+   * next chunk, as for `beginReceive`. If that equals `chunks`, the snapshot is complete, verified and durable, and can
+   * be installed.
+   *
+   * `ERAFT_BAD_REQUEST` (an unexpected chunk) and `ERAFT_DATA_DAMAGED` change nothing. After `ERAFT_DISK_FULL` or
+   * `ERAFT_IO`, call `beginReceive` again.
    */
   receiveChunk(group: number, chunk: number, slab: Uint8Array, start: number, end: number, tag: number): void;
   /**
-   * Puts the complete snapshot (index, term) in the place of all that the group has. The log then begins behind it, and keeps
-   * what follows that entry if it holds it. Answered without bytes when that is durable; nothing must be appended or applied
-   * in between, and reads are refused with ERAFT_OVERLOADED. A crash leaves the old state or the new one. Term and vote stay.
-   * `conf`, the membership to be noted with `confIndex`: the snapshot's if left out.
+   * Replaces the group's state with the complete snapshot (index, term). The log then starts after that entry, and
+   * keeps later entries if it contained that entry. The term and vote are unchanged. A crash leaves either the old
+   * state or the new one.
    *
-   * ERAFT_BAD_REQUEST when it is older than what is applied, ERAFT_DATA_DAMAGED, ERAFT_DATA_MISMATCH (of another cluster)
-   * and ERAFT_DISK_FULL change nothing; any other error ends the storage, and opening it goes on with the installation.
+   * The response is empty, and arrives once the installation is durable. Until then the caller must not append or apply
+   * entries, and reads fail with `ERAFT_OVERLOADED`.
+   *
+   * `ERAFT_BAD_REQUEST` (the snapshot is older than the applied state), `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it
+   * is from another cluster) and `ERAFT_DISK_FULL` change nothing. Any other error fails the storage, and the
+   * installation resumes on the next start.
+   *
+   * @param conf - The membership to save, with its index. Default: the snapshot's.
    */
   install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void;
 }

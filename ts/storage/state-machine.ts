@@ -1,97 +1,130 @@
 import { type Engine, type EngineLoan, type EnginePlace, eraftError, translated } from './native.js';
 
-/** Head of one record in what `results` writes: index u64, term u64, batches u32, bytes u32, group u32, zero u32. */
+/**
+ * The header of each record that `takeResults` writes: index u64, term u64, batches u32, bytes u32, group u32, zero
+ * u32.
+ */
 export const RESULT_RECORD_HEADER_BYTES = 32;
-/** Head of each batch in it, and of each frame of `read`: length u32, tag u32 (zero in results). Padded to 8 behind. */
+/**
+ * The header of each batch in `takeResults` and `read`: length u32, tag u32 (zero in results). Batches are padded to 8
+ * bytes.
+ */
 export const PART_HEADER_BYTES = 8;
-/** Head of one answer: length u32, tag u32, status u32, zero u32. Padded to 8 behind. */
+/** The header of each response: length u32, tag u32, status u32, zero u32. Responses are padded to 8 bytes. */
 export const ANSWER_HEADER_BYTES = 16;
 
-/** What `peek` answers instead of a length. */
+/** The codes that `getCached` returns instead of a length. */
 export const PEEK = { absent: -1, notInMemory: -2, needsRoom: -3 } as const;
 
 /**
- * Keys from `start` on that are less than `end`; empty: from the first of all, and to the last. `system`: the rows are the
- * cluster's own, and no client's. `bytes`: what they take on disk, about.
+ * A group's key range [start, end), in which an empty bound means unbounded. `system` is true if the group holds system
+ * keys instead of user keys. `bytes` is its approximate size on disk.
  */
 export type GroupPlace = Readonly<EnginePlace>;
 
-/** Keys from `first` to `last` that the group `home` has borrowed. */
+/** The keys of a transaction lock, from `first` to `last` inclusive, and the group that coordinates the transaction. */
 export type OpenLoan = Readonly<EngineLoan>;
 
 /**
- * What the log says, applied. Calls are made for a whole turn, not for a command.
+ * The key-value state machine of all groups. Calls process a whole turn's work, not single commands.
  *
- * Applied records change data, sessions and applied index together; a crash never separates them. What was evaluated and
- * not yet written is evaluated again after a crash, to the same end.
+ * Data, sessions and the applied index are written atomically. Entries that were executed but not applied before a
+ * crash are executed again, with the same results.
  */
 export interface StateMachine {
   /**
-   * Evaluates committed records up to `to`, in log order, each once: their results wait in `results`, for the thread that
-   * called. Reads see nothing of it before `apply`. True: done when this returns. False: queued, `onProgress` tells when.
+   * Executes the committed entries up to `to` in memory, once each and in log order. The results are queued for this
+   * thread's `takeResults`. Reads do not see the changes until `apply`.
    *
-   * @throws EraftError ERAFT_BAD_REQUEST for an index that is not on this disk, ERAFT_FAILED, ERAFT_CLOSED
+   * @returns True if the work is complete. False if it was queued, in which case `onProgress` signals completion.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `to` is not durable locally, `ERAFT_FAILED` or `ERAFT_CLOSED`.
    */
   evaluate(group: number, to: number): boolean;
   /**
-   * Applies committed records up to `to`: evaluates those that are not, and writes them. True: done when this returns. False:
-   * queued; `applied` tells when. With `wantResults` those evaluated now leave results, as by `evaluate`.
+   * Writes the committed entries up to `to` to the store, first executing any that are not executed yet.
    *
-   * @param isUrgent - false: it is begun by `write`, with other groups
-   * @throws EraftError ERAFT_BAD_REQUEST for an index that is not on this disk, ERAFT_FAILED, ERAFT_CLOSED
+   * @param wantResults - Whether the entries that this call executes queue results, as with `execute`.
+   * @param isUrgent - If false, queued work starts only with `startDeferredApply`, together with that of other groups.
+   * @returns True if the work is complete. False if it was queued, in which case `appliedIndex` shows its progress.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `to` is not durable locally, `ERAFT_FAILED` or `ERAFT_CLOSED`.
    */
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean;
-  /** Has what was applied without urgency begun. Apart from `apply`, since it wakes a thread, which one call does for all groups. */
+  /**
+   * Starts the queued non-urgent applies. This is separate from `apply`, so that one thread wake-up serves all groups.
+   */
   write(): void;
   /**
-   * Takes results, in log order: for each record a head of RESULT_RECORD_HEADER_BYTES (`bytes` counts what follows it), then
-   * its batches: { length u32, zero u32, ResultBatch, padding to 8 }. Returns the bytes written, whole records only; 0:
-   * none; -n: n bytes of room are needed.
+   * Moves queued results to `out` in log order, as whole records. Each record is a header of
+   * RESULT_RECORD_HEADER_BYTES, whose `bytes` is the size of the rest, followed by batches: { length u32, zero u32,
+   * ResultBatch, padding to 8 }.
+   *
+   * @returns The number of bytes written, which is zero if there are no results, or -n if `out` needs n bytes.
    */
   results(out: Uint8Array, outStart: number): number;
   /**
-   * Answers the ReadBatches slab[start..end) = { length u32, tag u32, ReadBatch, padding to 8 }* over one view, in order, for as
-   * many of them as `out` has room for. Returns the bytes written: of the same form, with ReadResults. One of length 0 could not
-   * be answered from memory, or is malformed: its answer or error comes through `Storage.answers`, over the same view. -n: the
-   * first needs n bytes of room, and nothing was done.
+   * Serves the ReadBatches in buffer[start..end) in order from one read snapshot, as many as fit into `out`. The input
+   * is a sequence of { length u32, tag u32, ReadBatch, padding to 8 }, and the output has the same framing with
+   * ReadResults.
+   *
+   * A result of length zero means that the batch missed the caches or is malformed. Its response, from the same
+   * snapshot, or its error arrives through `Storage.takeResponses`.
+   *
+   * @returns The number of bytes written, or -n if the first result needs n bytes and nothing was done.
    */
   read(group: number, slab: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number;
-  /** One page of the ScanRequest slab[start..end): the ScanPage comes through `Storage.answers`, under `tag`. */
+  /**
+   * Reads one page for the ScanRequest in buffer[start..end). The ScanPage arrives through `Storage.takeResponses`,
+   * under `tag`.
+   */
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void;
-  /** One page of the group's history: the ChangePage to this ChangeRequest comes through `Storage.answers`, under `tag`. */
+  /**
+   * Reads one page of the change log for a ChangeRequest. The ChangePage arrives through `Storage.takeResponses`, under
+   * `tag`.
+   */
   changes(group: number, tag: number, request: Uint8Array): void;
   /**
-   * Passes keys from `first` on, until they and their values have `bytes`, or for some milliseconds. Their bytes, u32, and the last key come
-   * through `Storage.answers`, under `tag`; nothing if the group has no such key.
+   * Scans from `startKey` until the keys and values total `bytes`, or for a few milliseconds. The response under `tag`
+   * is the total as a u32, followed by the last key. It is empty if there are no keys from `startKey` on.
    */
   weigh(group: number, tag: number, first: Uint8Array, bytes: number): void;
-  /** Looks for keys whose time is over: a CommandBatch that deletes some, or nothing, comes through `Storage.answers`, under `tag`. */
+  /** Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. */
   expired(group: number, tag: number): void;
-  /** The log time before which no key expires, as far as the group is evaluated; Infinity: none ever does. */
+  /**
+   * Returns a lower bound on the log time of the next expiry in the executed state, or Infinity if no key has a TTL.
+   */
   dueAt(group: number): number;
-  /** Releases a pinned view of scans; unknown ones are fine. */
+  /** Releases a scan's read snapshot. Unknown ids are ignored. */
   closeView(view: number): void;
-  /** Adds what the group has applied now to a cut: reads, scans and streams that name it see that, until `closeCut`. */
+  /**
+   * Pins the group's applied state as part of a cross-shard snapshot. Reads, scans and streams that specify
+   * `snapshotId` see that state until `closeCrossShardSnapshot`.
+   */
   pinCut(cut: number, group: number): void;
-  /** Unknown ones are fine, and so is a storage that is closed. */
+  /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
   closeCut(cut: number): void;
-  /** A value from memory, as of now, into `out`: its length; PEEK.absent; PEEK.notInMemory; PEEK.needsRoom - n: n bytes needed. */
+  /**
+   * Copies a key's current value to `out` without disk I/O. Returns the value's length, `CACHED_READ.absent`,
+   * `CACHED_READ.notInMemory`, or `CACHED_READ.bufferTooSmall - n` if `out` needs n bytes.
+   */
   peek(group: number, key: Uint8Array, out: Uint8Array): number;
-  /** The last index evaluated: its results wait in `results`, or were taken. */
+  /** Returns the last executed index. Its results are queued or were already taken. */
   evaluated(group: number): number;
-  /** The last index really applied. */
+  /** Returns the last index that was written to the store. */
   applied(group: number): number;
-  /** The last revision applied. */
+  /** Returns the last applied revision. */
   revision(group: number): number;
-  /** The id of the cluster, as applied: 32 hexadecimal digits; '' while it has none. Allocates. */
+  /** Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Allocates. */
   cluster(group: number): string;
-  /** Which keys the group has; null: it has no state here, or has applied nothing yet. Allocates. */
+  /** Returns the group's key range, or null if the group has no local state or has applied nothing yet. Allocates. */
   place(group: number): GroupPlace | null;
-  /** What the group has lent and borrowed, as applied. Allocates. */
+  /**
+   * Returns the transaction locks in the applied state for which the group is a participant or the coordinator.
+   * Allocates.
+   */
   loans(group: number): OpenLoan[];
-  /** The last applied index that is on disk: what `LogStore.truncate` may reach. */
+  /** Returns the last applied index that is durable in the store, which is the limit for `LogStore.compact`. */
   flushed(group: number): number;
-  /** Starts a flush in the background; `Progress.flushRuns` counts those done. */
+  /** Starts a background flush. `StorageProgress.flushCount` increases when it completes. */
   flush(): void;
 }
 
@@ -159,7 +192,7 @@ export class NativeStateMachine implements StateMachine {
     try {
       this.#engine.closeCut(cut);
     } catch {
-      // Its views have gone with the storage.
+      // The storage is closed, which has already released its snapshots.
     }
   }
 

@@ -1,4 +1,4 @@
-// What a data folder is to the rooms above.
+// The interface through which the higher layers use a data directory.
 import type { EraftError } from '../base/errors.js';
 import type { LogStore } from './log-store.js';
 import type {
@@ -16,126 +16,139 @@ import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 
 /**
- * What log and store held of one group when the folder was opened. With `damaged`, the log is the beginning of what it was, and
- * may lack entries and a vote that this replica has acknowledged. It may do so again when a leader has given it everything up to
- * `maybeIndex`, in a term that is not below `maybeTerm`, and it has called `setRepaired`. Unless `damaged.known`, more may
- * have been lost than these numbers show.
+ * The state of one group's log and store when the data directory was opened.
+ *
+ * If `damaged` is set, only a prefix of the log was recovered, and entries or a vote that this replica acknowledged may
+ * be lost. The replica may vote and acknowledge again once a leader whose term is at least `maybeTerm` has sent it all
+ * entries up to `maybeIndex`, and `setRepaired` was called. If `damaged.known` is false, the loss may exceed these
+ * bounds.
  */
 export type GroupRecovery = Readonly<EngineGroup>;
 export type LogDamage = Readonly<EngineDamage>;
 export type StorageIdentity = Readonly<EngineIdentity>;
 export type StorageStats = Readonly<EngineStats>;
-/** A group's state as applied, to compare replicas by. */
+/** A checksum of a group's applied state, for comparing replicas. */
 export type StorageDigest = Readonly<EngineDigest>;
-/** What a crash would leave of a group's log, as far as completed syncs tell. */
+/** The part of a group's log that completed fsyncs guarantee to survive a crash. */
 export type DurableLog = Readonly<EngineDurable>;
 
 /**
- * A group that a split has made here, as of the split record (index, term, log time): its log begins behind it, its revisions go on
- * behind `revision`, and `conf` is its ConfState.
+ * A group that a split has created on this node. The index, term and log time are those of the split entry, and the
+ * child's log starts after it. Its revisions continue from `revision`, and `conf` is its ConfState.
  */
 export type GroupBirth = Readonly<EngineBirth>;
-/** A replica that is gone from this node for ever, and with it all of the group with lower ids. */
+/** Marks a replica, and all replicas of its group with lower ids, as permanently removed from this node. */
 export type RemovedReplica = Readonly<EngineRemoved>;
 
-/** How far everything is. One object for all polls: read it, do not keep it. */
+/** The storage engine's progress counters. Every `poll` reuses the same object, so do not retain it. */
 export interface Progress {
-  /** Every ticket up to here is on disk. */
+  /** All submissions up to this WAL sequence number are durable. */
   durable: number;
-  /** Terms and votes of every ticket up to here are: they overtake queued records. */
+  /** The terms and votes up to this WAL sequence number are durable. They are written ahead of queued records. */
   durableVotes: number;
-  /** The wire number of the error that ended the storage; 0 while it is well. */
+  /** The wire number of the error with which the storage failed, or zero if it has not failed. */
   failed: number;
-  /** The disk is full: take no new writes while it is. */
+  /** While this is true, the caller must not accept new writes. */
   diskFull: boolean;
-  /** How long the sync that runs now has been running; 0 when none does. */
+  /** The duration so far of the fsync in progress, or zero if there is none. */
   syncPendingMicros: number;
-  /** Waiting in `StateMachine.results`, and in `Storage.answers`. */
+  /** The bytes that are queued for `StateMachine.takeResults` and for `Storage.takeResponses`, respectively. */
   resultsBytes: number;
   answersBytes: number;
-  /** On disk. The store's is looked up now and then. */
+  /** The sizes on disk. The store's size is refreshed only periodically. */
   logBytes: number;
   storeBytes: number;
-  /** Submitted and not yet on disk. */
+  /** The bytes that are submitted but not yet durable. */
   queuedBytes: number;
-  /** Counters: when they have moved, `applied` and `flushed` may have. */
+  /** When these counters change, a group's `appliedIndex` or `flushedIndex`, respectively, may have advanced. */
   applyRuns: number;
   flushRuns: number;
-  /** Counts the groups that splits have made here since the opening: when it has moved, ask `births`. */
+  /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
   births: number;
 }
 
-/** What may go wrong on an in-memory disk. */
+/** A fault that can be injected into an in-memory disk. */
 export type DiskFault = 'error' | 'full' | 'short' | 'power-loss';
 
-/** One data folder, as one thread holds it. */
+/** One thread's handle on an open data directory. */
 export interface Storage {
   readonly log: LogStore;
   readonly machine: StateMachine;
   readonly snapshots: SnapshotStore;
   readonly openings: OpeningStore;
   readonly identity: StorageIdentity;
-  /** Names this storage within the process, for `attachStorage` in another thread. */
+  /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */
   readonly token: number;
-  /** As found at opening; empty for a new folder. */
+  /** Returns the groups as they were recovered at startup. Empty for a new directory. */
   groups(): readonly GroupRecovery[];
   /**
-   * Groups that were made since the opening, each told once. Whatever is submitted for them from now on stands behind the beginning of
-   * their logs, which may still be on its way to the disk.
+   * Returns the groups that splits have created since the last call. The initial write of a child's log may not be
+   * durable yet, but later submissions for it are ordered after that write.
    */
   births(): readonly GroupBirth[];
-  /** Has a split that `place` may have shown made a group that `births` has not told yet? */
+  /** Returns whether `takeSplitChildren` has yet to return the child of a split that `keyRange` may already reflect. */
   isBirthDue(): boolean;
   /**
-   * This node's replica of the group is gone for ever, and all with lower ids: its state, its log and its snapshots. An answer without bytes
-   * comes under `tag` when that is durable. Nothing else is to be asked of the group meanwhile. Then it may come back under a higher
-   * id, by a snapshot.
+   * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. An empty
+   * response arrives under `tag` once that is durable; the group must not be used until then. The group can later
+   * return to this node through a snapshot, with a higher replica id.
    */
   remove(group: number, replica: number, tag: number): void;
-  /** All that were ever removed. */
+  /** Returns the tombstones of all removed replicas. */
   removed(): readonly RemovedReplica[];
-  /** Lets `onProgress` be called again, and reads the counters. Once per turn. */
+  /** Reads the progress counters and re-arms `onProgress`. Call it once per turn. */
   poll(): Progress;
-  /** Why `Progress.failed` is not 0. */
+  /** Returns the error with which the storage failed, or undefined if it has not failed. */
   failure(): EraftError | undefined;
   /**
-   * Takes answers of `fetch`, `read`, `scan` and `snapshots`: { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A
-   * status other than 0 is the wire number of an error, the bytes its message. Returns the bytes written, whole answers
-   * only; 0: none; -n: n bytes of room are needed.
+   * Moves the queued responses of asynchronous operations, such as `fetch`, `read`, `scan` and snapshot calls, to
+   * `out`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A nonzero status is the wire
+   * number of an error, and the bytes are its message.
+   *
+   * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` needs n bytes.
    */
   answers(out: Uint8Array, outStart: number): number;
   /**
-   * Marks the folder as one that may have promised something. Durable on return, and blocks for it: once in a replica's
-   * life, before its first vote or acknowledgement.
+   * Marks the directory as initialized, and blocks until that is durable. Called once in a node's life, before its
+   * first vote or acknowledgement.
    */
   setMemberKnown(): void;
   /**
-   * The group holds everything again that it may have acknowledged before its log was damaged: it is not reported as damaged any
-   * more. Durable on return, and blocks for it.
+   * Clears the group's `damaged` mark, after it has recovered everything that it may have acknowledged. Blocks until
+   * that is durable.
    *
-   * @throws EraftError ERAFT_IO, ERAFT_DISK_FULL: it still counts as damaged
+   * @throws {@link EraftError} `ERAFT_IO` or `ERAFT_DISK_FULL`, in which case the mark remains.
    */
   setRepaired(group: number): void;
-  /** For metrics; allocates. */
+  /** Returns statistics for metrics. Allocates. */
   stats(): StorageStats;
   /**
-   * The applied index, and 24 hexadecimal digits over everything that the group has there: data, sessions, their results,
-   * applied index, term and revision. Equal on all replicas at this index; another byte anywhere makes another digest.
-   * Reads the whole group on this thread: for tests and tools.
+   * Returns the applied index and a 24-digit hex checksum of the group's data, sessions, stored results, index, term
+   * and revision. All replicas have the same digest at the same index. This reads the whole group on the calling
+   * thread, so it is meant for tests and tools.
    */
   digest(group: number): StorageDigest;
-  /** What a crash now would leave of the group's log at least: it may leave what was not acknowledged as well. Allocates. */
+  /** Returns the part of the group's log that is guaranteed to survive a crash. More may survive. Allocates. */
   durable(group: number): DurableLog;
-  /** What `openStorage` gave: closes for every thread. What `attachStorage` gave: lets go. No more calls of onProgress. Idempotent. */
+  /**
+   * On a handle from `openStorage`, closes the storage for all threads. On one from `attachStorage`, only detaches.
+   * `onProgress` is not called afterwards. Idempotent.
+   */
   close(): Promise<void>;
-  /** Stepped mode: one unit of work: a log frame, a burst of apply, a read, a chunk of a snapshot, upkeep. False: idle. */
+  /**
+   * In stepped mode, performs one unit of work: a WAL frame, an apply batch, a read, a snapshot chunk or maintenance.
+   * Returns false if there was none.
+   */
   step(): boolean;
-  /** Stepped mode: the time by which pinned views grow old, ms. */
+  /** In stepped mode, sets the clock by which idle read snapshots expire, in milliseconds. */
   setNow(ms: number): void;
-  /** In-memory disk: the power fails. What was not synced is lost or torn, as `seed` decides; this storage is closed. */
+  /**
+   * Simulates a power failure on an in-memory disk, and closes the storage. `seed` decides which unsynced writes are
+   * lost or torn.
+   */
   crash(seed: number): void;
-  /** In-memory disk: the n-th file operation from now (1 = the next) meets `fault`. */
+  /** Injects `fault` into the n-th next file operation on an in-memory disk. The next one is 1. */
   failOperation(n: number, fault: DiskFault): void;
-  /** In-memory disk: as `limitMemory`. */
+  /** Sets the capacity of an in-memory disk, like `setMemoryDiskCapacity`. */
   setCapacity(bytes: number): void;
 }
