@@ -5,7 +5,7 @@ export interface HostPort {
   readonly port: number;
 }
 
-/** null: `text` is no address that could be dialled. */
+/** Parses an address to dial. Returns null if `text` is invalid or has port 0. */
 export function hostPortOf(text: string): HostPort | null {
   try {
     const found = parseHostPort(text);
@@ -15,17 +15,20 @@ export function hostPortOf(text: string): HostPort | null {
   }
 }
 
-/** Every address of this machine: one can listen there, and nobody can call it. */
+/** Returns whether `host` stands for all interfaces. Such an address can be listened on, but not dialled. */
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::';
 }
 
-/** Only this machine can call there. */
+/** Returns whether `host` is reachable only from this machine. */
 export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host);
 }
 
-/** `host:port`, `[v6]:port`. @throws EraftError ERAFT_CONFIG */
+/**
+ * Parses `host:port` or `[ipv6]:port`.
+ * @throws EraftError `ERAFT_CONFIG` if `text` is invalid.
+ */
 export function parseHostPort(text: string): HostPort {
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+)):(\d{1,5})$/.exec(text);
   const port = Number(match?.[3]);
@@ -33,7 +36,7 @@ export function parseHostPort(text: string): HostPort {
   if (host === undefined || !(port <= 65_535)) {
     throw new EraftError(
       'ERAFT_CONFIG',
-      `${JSON.stringify(text)} is not an address: write host:port, as in 127.0.0.1:2470`,
+      `${JSON.stringify(text)} is not a valid address; expected host:port, such as 127.0.0.1:2470`,
     );
   }
   return { host, port };

@@ -3,7 +3,7 @@ import type { Random } from '../base/clock.js';
 const FIRST_MS = 50;
 const MAX_MS = 3_000;
 
-/** How long to wait before the next attempt: twice as long each time, half of it by chance, so that peers do not meet in step. */
+/** Exponential backoff for redialling. Half of each delay is random, so that peers do not retry in lockstep. */
 export class Backoff {
   readonly #random: Random;
   #ms = FIRST_MS;
@@ -18,7 +18,7 @@ export class Backoff {
     return ms / 2 + (ms / 2) * this.#random();
   }
 
-  /** It worked. */
+  /** Returns to the shortest delay, after a connection has proved stable. */
   reset(): void {
     this.#ms = FIRST_MS;
   }

@@ -7,11 +7,12 @@ import type { TcpLink } from './tcp-link.js';
 import type { Peer } from './tcp-peer.js';
 import { byThem, byUs, type Refusal, type Trouble } from './trouble.js';
 
-const TROUBLE_MS = 1_000; // what strangers say in the name of a peer changes its trouble no more often
-const TROUBLE_FORGOTTEN_MS = 10_000; // nothing of the kind has happened again
+// How often an unauthenticated connection that claims a peer's id may change that peer's error.
+const TROUBLE_MS = 1_000;
+const TROUBLE_FORGOTTEN_MS = 10_000; // a connected peer's error is cleared if it does not recur in this time
 const GARBAGE_LOG_MS = 10_000;
 
-/** What is heard where somebody else lives, or nobody. */
+/** The errors that result from dialling an address with no process, or with a different one. */
 const OF_ANOTHER: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_UNAVAILABLE',
   'ERAFT_CONFIG',
@@ -20,14 +21,14 @@ const OF_ANOTHER: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 export interface ComplaintsOptions {
-  /** Of this replica. */
+  /** The id of this node. */
   readonly id: ReplicaId;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly onTrouble: (peer: ReplicaId, trouble: Trouble | null) => void;
 }
 
-/** What goes wrong with other replicas, and with strangers: told to the host and written to the log, as often as it helps. */
+/** Reports peer errors to the `NetworkHandler` when they change, and logs invalid connections at a limited rate. */
 export class Complaints {
   readonly #o: ComplaintsOptions;
   #garbageLoggedAt = Number.NEGATIVE_INFINITY;
@@ -36,7 +37,7 @@ export class Complaints {
     this.#o = options;
   }
 
-  /** @param trouble - null: all is well */
+  /** Sets a peer's current error. Null clears it. */
   tell(peer: Peer, trouble: Trouble | null): void {
     if (trouble !== null && peer.isGuessed && OF_ANOTHER.has(trouble.code)) return;
     const before = peer.trouble;
@@ -46,12 +47,11 @@ export class Complaints {
     this.#o.onTrouble(peer.id, trouble);
   }
 
-  /** Nothing of the kind has happened for long. */
   forgetOld(peer: Peer): void {
     if (peer.trouble !== null && this.#o.clock.now() - peer.troubleAt > TROUBLE_FORGOTTEN_MS) this.tell(peer, null);
   }
 
-  /** We refuse a peer that we have called. */
+  /** Refuses a peer on a connection that this node dialled. */
   refuse(peer: Peer, link: TcpLink, refusal: Refusal): void {
     peer.refused++;
     this.tell(peer, byUs(refusal, true));
@@ -59,10 +59,10 @@ export class Complaints {
   }
 
   /**
-   * We refuse somebody who has called.
+   * Refuses an incoming connection.
    *
-   * @param peer - whose name was given. It may be that peer with a wrong folder or option, or anybody: one that is connected has
-   *   nothing to do with it
+   * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
+   *   option, or an impostor. The error is therefore not attributed to a peer that is connected.
    */
   refuseCaller(peer: Peer | undefined, link: TcpLink, hello: PeerHello, refusal: Refusal): void {
     link.refuse({ ...refusal, why: refusal.told });
@@ -72,11 +72,11 @@ export class Complaints {
       if (peer.trouble?.by !== 'us' || clock.now() - peer.troubleAt > TROUBLE_MS) this.tell(peer, byUs(refusal, false));
     } else if (this.#mayLogGarbage()) {
       const facts = { replica: hello.replica, from: link.place, why: refusal.why };
-      logger.warn('a replica that does not belong to this cluster was refused', facts);
+      logger.warn('refused a node that does not belong to this cluster', facts);
     }
   }
 
-  /** Somebody refuses us. */
+  /** Handles a refusal that the other side has sent. */
   refused(peer: Peer | undefined, link: TcpLink, refusal: PeerRefusal): void {
     link.refused = true;
     if (peer !== undefined) this.tell(peer, byThem(refusal, link.admitted));
@@ -87,7 +87,7 @@ export class Complaints {
     if (peer !== undefined) peer.garbage++;
     if (!this.#mayLogGarbage()) return;
     const facts = { event: 'invalid-frame', from: link.place, peer: link.peer, error };
-    this.#o.logger.warn('closed a connection to a peer: it sent something that is not eraft', facts);
+    this.#o.logger.warn('closed a peer connection after an invalid frame', facts);
   }
 
   #mayLogGarbage(): boolean {

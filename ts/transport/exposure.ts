@@ -1,4 +1,4 @@
-// Where a port may be opened. Loopback needs nothing; elsewhere it is protected, or the user has said that it need not be.
+// Prevents accidental exposure. A port that is not on loopback must be protected, unless the user has set `insecure`.
 import { EraftError } from '../base/errors.js';
 import { isLoopback, parseHostPort } from './address.js';
 
@@ -8,7 +8,11 @@ export interface Protection {
   readonly insecure?: boolean | undefined;
 }
 
-/** Nodes show certificates, so their port needs no other access control. @throws EraftError ERAFT_CONFIG */
+/**
+ * Checks that `address` is safe to listen on. The peer port needs only TLS, because nodes authenticate with
+ * certificates.
+ * @throws EraftError `ERAFT_CONFIG` if the address is exposed and unprotected.
+ */
 export function checkExposure(
   address: string,
   callers: 'nodes' | 'clients',
@@ -16,15 +20,15 @@ export function checkExposure(
 ): void {
   if (isLoopback(parseHostPort(address).host) || insecure === true) return;
   const steps = [
-    ...(tls === undefined ? ['give --tls-ca, --tls-cert and --tls-key (tls), which eraft cert init makes'] : []),
-    ...(tls?.optional === true ? ['leave out --tls-optional (tls.optional)'] : []),
-    ...(callers === 'clients' && auth !== true ? ['turn on access control with --auth (auth)'] : []),
+    ...(tls === undefined ? ['set --tls-ca, --tls-cert and --tls-key (tls) to the files that eraft cert init creates'] : []),
+    ...(tls?.optional === true ? ['remove --tls-optional (tls.optional)'] : []),
+    ...(callers === 'clients' && auth !== true ? ['enable access control with --auth (auth)'] : []),
   ];
   if (steps.length === 0) return;
   throw new EraftError(
     'ERAFT_CONFIG',
     `the address for ${callers}, ${address}, is reachable from other machines and not protected\n` +
-      '  why:  others in that network could read and change all data\n' +
-      `  do:   ${steps.join(', and ')}. Or listen on 127.0.0.1. In a network that you trust: --insecure (insecure)`,
+      '  why:  anyone on that network could read and change all data\n' +
+      `  do:   ${steps.join(', and ')}. Or listen on 127.0.0.1. On a trusted network, use --insecure (insecure)`,
   );
 }

@@ -6,19 +6,20 @@ const INITIAL_BYTES = 256 * 1024;
 export type FrameSink = (kind: number, head: Uint8Array, tail: Uint8Array) => void;
 
 /**
- * Cuts a byte stream into frames, in one buffer that bytes are received into and frames are read from. Every frame must be the
- * next one of its connection, and what was sent.
+ * Splits a byte stream into frames, and verifies the sequence number and checksum of each. Bytes are received into, and
+ * parsed from, a single buffer.
  *
- * Holds one frame at most, and room for it only after its prefix was found to be sound, and within `frameBytesMax`.
+ * At most one incomplete frame is buffered. The buffer grows for it only after its prefix was validated against
+ * `frameBytesMax`.
  */
 export class FrameReader {
-  /** Raised when it is known who is at the other end. */
+  /** Raised once the handshake has identified the peer. */
   frameBytesMax: number;
   readonly #initialBytes: number;
   #buffer: Uint8Array;
   #fill = 0;
-  #prefix: PeerPrefix | null = null; // of the frame at the front, once it is there
-  #number = 0; // of the next frame
+  #prefix: PeerPrefix | null = null; // the parsed prefix of the incomplete frame, if it has arrived
+  #number = 0;
 
   constructor(frameBytesMax: number) {
     this.frameBytesMax = frameBytesMax;
@@ -26,17 +27,21 @@ export class FrameReader {
     this.#buffer = new Uint8Array(this.#initialBytes);
   }
 
-  /** Bytes of the frame of which a part is here; 0: there is none. */
+  /** The total size of the partly received frame, as far as it is known. Zero if there is none. */
   get partialBytes(): number {
     return this.#fill === 0 ? 0 : PEER_PREFIX_BYTES + (this.#prefix?.length ?? 0);
   }
 
-  /** Where the next bytes are to be received; never empty. */
+  /** Returns the part of the buffer into which the next bytes must be received. It is never empty. */
   room(): Uint8Array {
     return this.#buffer.subarray(this.#fill);
   }
 
-  /** `bytes` more lie in `room()`. Hands every whole frame to `sink`, valid only during its call. @throws EraftError ERAFT_BAD_REQUEST */
+  /**
+   * Consumes `bytes` bytes that were written to `freeSpace()`, and passes each complete frame to `sink`. A frame is
+   * valid only during that call.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if a frame is invalid.
+   */
   received(bytes: number, sink: FrameSink): void {
     this.#fill += bytes;
     let start = 0;
@@ -57,7 +62,7 @@ export class FrameReader {
     this.#keepRest(start);
   }
 
-  /** For bytes that arrive in a buffer of their own. @throws EraftError ERAFT_BAD_REQUEST */
+  /** Like `onReceived`, for bytes that arrived in a separate buffer. */
   push(chunk: Uint8Array, sink: FrameSink): void {
     let at = 0;
     while (at < chunk.length) {
@@ -71,12 +76,15 @@ export class FrameReader {
 
   #nextPrefix(at: number): PeerPrefix {
     const prefix = readPeerPrefix(this.#buffer, at, this.frameBytesMax);
-    if (prefix.number !== this.#number) throw malformed(`frame ${prefix.number}, the next one is ${this.#number}`);
+    if (prefix.number !== this.#number) throw malformed(`received frame number ${prefix.number}, expected ${this.#number}`);
     this.#number = (this.#number + 1) >>> 0;
     return prefix;
   }
 
-  /** Moves what is left of the last frame to the front of a buffer that the whole of it fits into. */
+  /**
+   * Moves the incomplete frame to the start of a buffer that can hold all of it. Shrinks an oversized buffer that is
+   * empty.
+   */
   #keepRest(start: number): void {
     const rest = this.#fill - start;
     const needed = this.#prefix === null ? this.#initialBytes : PEER_PREFIX_BYTES + this.#prefix.length;

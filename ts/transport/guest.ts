@@ -9,18 +9,18 @@ import { FrameReader } from './frame-reader.js';
 import { TcpLink } from './tcp-link.js';
 
 /**
- * Asks a replica something at the address where other replicas call, for somebody who is none yet.
+ * Sends one request to a node's peer port, on behalf of a node that is not a member yet.
  *
- * @param question - a whole client frame
- * @returns the client frame that answers it
- * @throws Error (rejects) when nobody answers there who speaks this protocol; EraftError ERAFT_TLS
+ * @param request - A complete client frame.
+ * @returns The client frame with the response.
+ * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
  */
 export function askAsGuest(address: string, question: Uint8Array, timeoutMs: number, tls?: Tls): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const place = parseHostPort(address);
     const socket = tls?.connect(place, 0) ?? connect(place);
     const unexpected = (): never => {
-      throw new Error('that is no answer');
+      throw new Error('unexpected frame instead of a join response');
     };
     const link = new TcpLink(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
       hello: unexpected,
@@ -40,7 +40,7 @@ export function askAsGuest(address: string, question: Uint8Array, timeoutMs: num
       link.send(encodeGuestFrame(PEER_FRAME.question, question), []);
       link.flush();
     });
-    const patience = setTimeout(() => link.close('no answer came'), timeoutMs);
+    const patience = setTimeout(() => link.close('timed out waiting for a response'), timeoutMs);
     socket.once('close', () => clearTimeout(patience));
   });
 }

@@ -4,30 +4,33 @@ import type { PeerHello, Uid } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Refusal } from './trouble.js';
 
-/** What a replica holds to be true when it meets another. */
+/** The local state against which a peer's hello is validated. */
 export interface OwnView {
   readonly founders: string;
-  /** '': not known yet. */
+  /** Empty if the cluster id is not known yet. */
   readonly cluster: string;
   readonly replica: ReplicaId;
   readonly uid: Uid;
-  /** Nobody above it has belonged to the cluster, as far as is known here. */
+  /** The highest id that any member is known to have had. */
   readonly newestId: ReplicaId;
-  /** In force: a leader's is that its log ends with, as it gives that to others; else what is committed. */
+  /**
+   * The required feature level: on the leader, that at the end of the log that it replicates; otherwise the committed
+   * one.
+   */
   readonly level: FeatureLevel;
-  /** The uid of this place: null = a member whose uid nobody has vouched for yet, undefined = no member. */
+  /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
   memberUid(id: ReplicaId): Uid | null | undefined;
 }
 
 /**
- * Whether to talk to the sender of a hello: null = yes.
+ * Validates a peer's hello. Returns null to accept the peer, or the reason to refuse it.
  *
- * A replica whose uid contradicts the membership is nobody: its disk is not the one that voted and acknowledged in this
- * place, so nothing it says may be counted (ts/host/members/membership.ts has the argument).
+ * A node whose directory id contradicts the membership is refused. Its disk is not the one that voted and acknowledged
+ * under that node id, so none of its messages may count (see ts/host/members/membership.ts).
  *
- * Anybody can say a hello. So what the other side is told names no cluster id and no uid: only what it has said itself.
+ * Hellos are unauthenticated, so the reason that is sent back never reveals a cluster id or a directory id.
  *
- * @param dialled - whom we meant to reach; null: it called us
+ * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
  */
 export function judgeHello(own: OwnView, theirs: PeerHello, dialled: ReplicaId | null): Refusal | null {
   const { replica } = theirs;
@@ -36,54 +39,58 @@ export function judgeHello(own: OwnView, theirs: PeerHello, dialled: ReplicaId |
   if (replica === own.replica) {
     const isItself = theirs.uid === own.uid;
     if (isItself && dialled !== null && dialled !== replica)
-      return no('ERAFT_CONFIG', `the address of replica ${dialled} leads to replica ${replica} itself`);
-    const who = isItself ? 'this replica reaches itself' : 'another replica has the same id';
+      return no('ERAFT_CONFIG', `the address of node ${dialled} leads back to this node (${replica})`);
+    const who = isItself ? 'this node has connected to itself' : 'another node has the same id';
     return no('ERAFT_CONFIG', `${who} (${replica}): check the peer addresses and ids`);
   }
   if (dialled !== null && replica !== dialled) {
-    const why = `the address of replica ${dialled} leads to replica ${replica}`;
+    const why = `the address of node ${dialled} leads to node ${replica}`;
     return no('ERAFT_CONFIG', why);
   }
   if (theirs.to !== own.replica) {
-    const why = `replica ${replica} looks for replica ${theirs.to} and has found ${own.replica}`;
+    const why = `node ${replica} dialled node ${theirs.to} but reached node ${own.replica}`;
     return no(
       'ERAFT_CONFIG',
       why,
-      `replica ${own.replica} runs there now. If addresses have changed, give all replicas the new ones (--peers). Only if replica ${theirs.to} is lost for good: eraft node replace ${theirs.to} ${own.replica}`,
+      `node ${own.replica} now runs at that address. If addresses have changed, update --peers on all nodes. Only if node ${theirs.to} is permanently lost, run: eraft node replace ${theirs.to} ${own.replica}`,
     );
   }
   return judgeUids(own, theirs) ?? judgeVersion(own, theirs);
 }
 
-/** The ids decide where both sides know one; a member that is new, or was away when the cluster began, has none yet. */
+/**
+ * Compares the bootstrap ids, and the cluster ids if both sides know one. A node that has applied no entry yet has
+ * none.
+ */
 function judgeCluster(own: OwnView, { replica, founders, cluster }: PeerHello): Refusal | null {
-  const told = 'this replica belongs to another cluster';
+  const told = 'this node belongs to a different cluster';
   if (founders !== own.founders) {
-    const why = `replica ${replica} is of a cluster with another name or other members, or made of another backup, or of another kind`;
+    const why = `node ${replica} belongs to a cluster with a different name, initial members, source backup or state machine type`;
     return no('ERAFT_WRONG_CLUSTER', why, told);
   }
   if (cluster === own.cluster || cluster === '' || own.cluster === '') return null;
-  return no('ERAFT_WRONG_CLUSTER', `replica ${replica} belongs to cluster ${cluster}, not ${own.cluster}`, told);
+  return no('ERAFT_WRONG_CLUSTER', `node ${replica} belongs to cluster ${cluster}, not ${own.cluster}`, told);
 }
 
 function judgeUids(own: OwnView, { replica, uid, knownUid }: PeerHello): Refusal | null {
   const known = own.memberUid(replica);
   const code = 'ERAFT_REPLICA_UNKNOWN';
-  // First: a folder that was emptied knows no members, and must not say of them that they were removed.
+  // Check this first: a wiped node knows no members, and must not tell them that they were removed.
   if (knownUid !== null && knownUid !== own.uid) {
-    const why = `replica ${own.replica} has uid ${own.uid}, replica ${replica} knows ${knownUid} in its place: ${EXCHANGED}`;
-    const told = `replica ${own.replica} has another data folder than the one that replica ${replica} knows`;
+    const why = `node ${own.replica} has directory id ${own.uid}, but node ${replica} expects ${knownUid}: ${EXCHANGED}`;
+    const told = `node ${own.replica} has a different data directory than node ${replica} expects`;
     return no(code, why, told, own.replica);
   }
-  // Who joined while we were away is named by records that we have not seen. It has: so it knows us.
+  // A node that joined while this one was down is missing from the local configuration, but knows this node's directory
+  // id.
   const isNewer = replica > own.newestId && knownUid === own.uid;
   if (known === undefined && !isNewer) {
-    const why = `replica ${replica} is no member of this cluster`;
+    const why = `node ${replica} is not a member of this cluster`;
     return no(code, why, `${why}: it was removed, or has never joined`);
   }
   if (known !== undefined && known !== null && known !== uid) {
-    const why = `replica ${replica} has uid ${uid}, the cluster knows ${known} in its place: ${EXCHANGED}`;
-    return no(code, why, `another data folder is known in the place of replica ${replica}: ${EXCHANGED}`, replica);
+    const why = `node ${replica} has directory id ${uid}, but the cluster expects ${known}: ${EXCHANGED}`;
+    return no(code, why, `the cluster expects a different data directory for node ${replica}: ${EXCHANGED}`, replica);
   }
   return null;
 }
@@ -93,7 +100,7 @@ function judgeVersion({ level }: OwnView, theirs: PeerHello): Refusal | null {
   return why === '' ? null : no('ERAFT_VERSION', `replica ${theirs.replica}: ${why}`);
 }
 
-const EXCHANGED = 'its data folder was emptied or exchanged';
+const EXCHANGED = 'its data directory was wiped or replaced';
 
 function no(code: ErrorCode, why: string, told = why, about = 0): Refusal {
   return { code, about, why, told };

@@ -1,5 +1,5 @@
-// The same links in virtual time: frames arrive after a delay that is drawn from a seed, or not at all. Frames are copied when
-// sent and decoded when they arrive, as over a wire.
+// An in-memory `Network` that runs in virtual time, for tests and the simulator. Frames arrive after a seeded random
+// delay, or are lost. They are copied when sent and decoded on arrival, as on a real connection.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import { numberPeerFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
@@ -13,53 +13,53 @@ import { byThem, byUs, type Refusal, type Trouble } from './trouble.js';
 export interface MemoryHubOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** Milliseconds from sending to arrival: `delayMs` at least, up to `jitterMs` more. */
+  /** A frame's latency is `delayMs` plus a random amount of up to `jitterMs`. */
   readonly delayMs: number;
   readonly jitterMs: number;
-  /** Bytes under way to one replica from one other; over it, frames are dropped. */
+  /** The limit on bytes in flight from one node to another. Frames beyond it are dropped. */
   readonly queueBytesMax: number;
 }
 
-/** What becomes of a frame: when each copy of it arrives, in ms from now. None: it is lost. */
+/** The delay in milliseconds after which each copy of a frame arrives. A frame with no delays is lost. */
 export interface Fate {
   readonly delays: readonly number[];
-  /** Behind what was sent before it, as on one connection. Raft frames alone may overtake. */
+  /** If true, the frame arrives after all earlier ones, as on one connection. Only Raft frames may be reordered. */
   readonly inOrder: boolean;
 }
 
-/** The event loop of a replica, as far as the network sees it. */
+/** The event loop of a receiving node. */
 export interface Receiver {
   readonly paused: boolean;
-  /** Runs this when the process next looks at its sockets: now, unless it stands still. */
+  /** Calls `run` when the process next polls its sockets: immediately, unless the process is paused. */
   poll(run: () => void): void;
 }
 
 const AT_ONCE: Receiver = { paused: false, poll: (run) => run() };
 
-/** One direction between two replicas. */
+/** One direction between two nodes. */
 interface Way {
   cut: boolean;
-  /** One was under way while it was cut. */
+  /** True if the partition has dropped a hello, which must be sent again when it heals. */
   owesHello: boolean;
   lastArrival: number;
   bytesUnderWay: number;
 }
 
-/** What travels, and connects, between the replicas of one process. */
+/** Connects the `MemoryNetwork` endpoints in one process, carries their frames, and injects faults. */
 export class MemoryHub {
-  /** Chance that a Raft frame is lost, 0 to 1. */
+  /** The probability, from 0 to 1, that a Raft frame is lost. */
   loss = 0;
-  /** Decides instead of `loss`, `delayMs` and `jitterMs`. */
+  /** If set, overrides `lossRate`, `delayMs` and `jitterMs`. */
   weather: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => Fate) | null = null;
-  /** Called with every frame that leaves, before anything becomes of it. */
+  /** Called with every frame that is sent, before faults are applied. */
   onSend: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
   /** Called with every frame that arrives. */
   onDelivery: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
-  /** Called when a replica takes a frame for garbage, which ends the connection that it came on. */
+  /** Called when a node rejects a frame as invalid, which closes the connection. */
   onGarbage: ((from: ReplicaId, to: ReplicaId, error: unknown) => void) | null = null;
-  /** May change the bytes of a frame on its way, as they are on a wire; null: this one arrives as it was sent. */
+  /** Returns a function that corrupts a frame's wire bytes, or null to deliver the frame intact. */
   damage: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => ((wire: Uint8Array) => void) | null) | null = null;
-  /** Called when a replica has taken a frame that was changed. */
+  /** Called when a node did not reject a corrupted frame. */
   onOverlooked: ((from: ReplicaId, to: ReplicaId) => void) | null = null;
   readonly options: MemoryHubOptions;
   readonly #endpoints = new Map<ReplicaId, MemoryNetwork>();
@@ -69,20 +69,20 @@ export class MemoryHub {
     this.options = options;
   }
 
-  /** The network of replica `id`, which takes its place at `start`. */
+  /** Creates the network of node `id`. It joins the hub when it is started. */
   endpoint(id: ReplicaId, receiver: Receiver = AT_ONCE): MemoryNetwork {
     return new MemoryNetwork(this, id, receiver);
   }
 
   /**
-   * Nothing sent from `from` to `to` arrives any more. Connections stay, as TCP's do; new ones are not made. Of what was sent on
-   * one meanwhile, a hello arrives when the cut is mended: who says it does not say it again.
+   * Drops all frames from `from` to `to`. Existing connections stay open, as with TCP, but no new ones are made. A
+   * dropped hello is sent again when the partition heals, because nodes do not repeat their hellos.
    */
   cut(from: ReplicaId, to: ReplicaId): void {
     this.#way(from, to).cut = true;
   }
 
-  /** Undoes a cut. */
+  /** Undoes `partitionOneWay`. */
   mend(from: ReplicaId, to: ReplicaId): void {
     this.#mendWay(from, to);
     const a = this.#endpoints.get(from);
@@ -94,7 +94,7 @@ export class MemoryHub {
     return this.#way(from, to).cut;
   }
 
-  /** Cuts both ways between the members of different groups, and nowhere else. */
+  /** Replaces all current partitions with one that separates the given sets of nodes, in both directions. */
   partition(...groups: readonly (readonly ReplicaId[])[]): void {
     this.#mendAll();
     for (const group of groups) {
@@ -110,7 +110,7 @@ export class MemoryHub {
     for (const a of this.#endpoints.values()) this.join(a);
   }
 
-  /** Connects a replica that has started, or goes on after a pause, with every other one that lets it. */
+  /** Connects a node that has started or resumed to every other node that accepts it. */
   join(endpoint: MemoryNetwork): void {
     this.#endpoints.set(endpoint.id, endpoint);
     for (const other of this.#endpoints.values()) if (other !== endpoint) this.#connect(endpoint, other);
@@ -121,7 +121,6 @@ export class MemoryHub {
     for (const other of this.#endpoints.values()) other.drop(endpoint.id);
   }
 
-  /** Bytes sent and not yet arrived. */
   underWay(from: ReplicaId, to: ReplicaId): number {
     return this.#way(from, to).bytesUnderWay;
   }
@@ -131,7 +130,7 @@ export class MemoryHub {
     this.#endpoints.get(b)?.drop(a);
   }
 
-  /** @returns false when it was refused at the door: too much is under way */
+  /** Schedules the delivery of a frame. Returns false if it was dropped because too many bytes are in flight. */
   transmit(from: MemoryNetwork, to: ReplicaId, frame: Uint8Array): boolean {
     const { clock, queueBytesMax } = this.options;
     const way = this.#way(from.id, to);
@@ -221,10 +220,10 @@ export class MemoryHub {
     }
     a.host.onHello(ofB);
     b.host?.onHello(ofA);
-    // What they have heard may change what they say of themselves. Over TCP, that comes before anything else, too.
+    // Receiving a hello can change a node's own hello. Exchange them again before any other frame, as happens over TCP.
     introduce(b, a);
     introduce(a, b);
-    if (a.host === null || b.host === null) return; // what it has heard has ended one of them
+    if (a.host === null || b.host === null) return; // a hello has made one of the nodes fail
     a.take(b.id);
     b.take(a.id);
   }
@@ -239,7 +238,7 @@ function refuse(by: MemoryNetwork, whom: MemoryNetwork, refusal: Refusal): void 
   whom.tell(by.id, byThem({ ...refusal, why: refusal.told }, false));
 }
 
-/** Loss, copies and another order are for these alone: forwarded requests travel as on one TCP connection. */
+/** Only Raft frames may be lost, duplicated or reordered. Other frames rely on the guarantees of a TCP connection. */
 export function isRaftFrame(frame: Uint8Array): boolean {
   return frame[12] === PEER_FRAME.raft;
 }
@@ -248,14 +247,14 @@ function isHello(frame: Uint8Array): boolean {
   return frame[12] === PEER_FRAME.hello;
 }
 
-/** One replica's end of a MemoryHub. */
+/** One node's endpoint of a `MemoryHub`. */
 export class MemoryNetwork implements Network {
   readonly id: ReplicaId;
   readonly receiver: Receiver;
   host: NetworkHost | null = null;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<ReplicaId>();
-  /** Whose frames are taken for the rest of one that seemed longer than it was. */
+  /** Peers whose frames are swallowed, because a corrupted length makes them look like the rest of an earlier frame. */
   readonly #deaf = new Set<ReplicaId>();
   readonly #troubles = new Map<ReplicaId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
@@ -283,7 +282,7 @@ export class MemoryNetwork implements Network {
     return taken;
   }
 
-  /** Nobody needs an address here: who is no peer is refused at the door. */
+  /** Addresses are ignored. The handshake refuses nodes that are not peers. */
   setPeers(peers: Places): void {
     for (const id of this.#connected) if (!peers.has(id)) this.#hub.sever(this.id, id);
     if (this.host !== null) this.#hub.join(this);
@@ -320,7 +319,7 @@ export class MemoryNetwork implements Network {
     this.#hub.leave(this);
   }
 
-  // ---- for the hub
+  // ---- Called by the hub
 
   take(id: ReplicaId): void {
     this.#connected.add(id);
@@ -350,7 +349,10 @@ export class MemoryNetwork implements Network {
     this.#take(from, frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.subarray(headEnd));
   }
 
-  /** Reads it as what it is on a wire: bytes, not all of which are those that were sent. @throws EraftError when that is noticed */
+  /**
+   * Corrupts a frame with `mutate`, and parses it as a real connection would.
+   * @throws EraftError if the corruption is detected.
+   */
   arriveChanged(from: ReplicaId, frame: Uint8Array, change: (wire: Uint8Array) => void): void {
     const wire = copyOf(frame, 0, frame.length);
     numberPeerFrame(wire, 0);

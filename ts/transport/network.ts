@@ -1,48 +1,55 @@
-// ts/transport: links between replicas. It moves frames, proves who is at the other end, and forgets rather than grows.
+// The transport connects nodes. It carries frames and identifies peers, and it drops frames instead of queueing without
+// bound. It does not interpret frames, decide membership or retransmit; the multi-Raft layer and Raft do that.
 //
-// In:   send(frame) to a replica by its id, flush() once per turn.
-// Out:  frames, admitted hellos, connections that come and go; through NetworkHost, which ts/host implements.
-// Not:  what a frame means, who is a member (the host judges a hello), retries of what was lost (Raft retries).
+// Input: `send` queues a frame for a node, and `flush` writes the queued frames once per turn.
+// Output: frames, accepted hellos and connection changes, through `NetworkHandler`.
 // May import: ts/base, ts/tls, ts/proto, types of ts/raft.
-// Start at this interface, then tcp-network.ts; memory-network.ts is the same in virtual time.
+//
+// Start reading at the `Network` interface. ts/transport/tcp-network.ts implements it over TCP, and
+// ts/transport/memory-network.ts in virtual time.
 import type { PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Refusal, Trouble } from './trouble.js';
 
-/** Who has asked something, and is no replica yet. */
+/** A pending request on the peer port from a node that is not a member yet. */
 export interface Guest {
-  /** The node that its certificate names; absent or 0: it has shown none. */
+  /** The node id in the sender's certificate. Absent or zero if it presented none. */
   readonly node?: number;
-  /** It still waits. */
+  /** True while the sender is still connected. */
   readonly alive: boolean;
-  /** Takes one client frame, once. */
+  /** Sends one client frame as the response. May be called only once. */
   answer(frame: Uint8Array): void;
 }
 
-/** What a network needs of the replica that it serves. None of these may throw. */
+/** The callbacks through which a network reaches its node. Only `onFrame` may throw. */
 export interface NetworkHost {
-  /** What this replica says of itself to `to`, now. */
+  /** Returns this node's current hello for peer `to`. */
   hello(to: ReplicaId): PeerHello;
-  /** null: welcome. `dialled`: whom we meant to reach; null: it called us. */
+  /**
+   * Returns null to accept a peer, or the reason to refuse it.
+   * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
+   */
   judge(theirs: PeerHello, dialled: ReplicaId | null): Refusal | null;
-  /** An admitted replica said this of itself, at the handshake or later. */
+  /** Called with each accepted hello, during the handshake or later. */
   onHello(theirs: PeerHello): void;
   /**
-   * Both directions work, with one process at the other end; or no longer. What was sent and not answered before a `false` may
-   * be lost, and there is one between two processes, and between two connections.
+   * Called with true when both directions are connected to the same process, and with false when that ends. Frames sent
+   * before a disconnection may be lost. A disconnection is always reported before a new connection or a restarted peer.
    */
   onConnected(id: ReplicaId, connected: boolean): void;
-  /** What keeps a peer away, or is wrong with it; null when that is over. Once per change. */
+  /** Called once per change of a peer's error. Null means that the error has cleared. */
   onTrouble(id: ReplicaId, trouble: Trouble | null): void;
-  /** Why peers cannot reach this replica; '' when they can. Once per change. */
+  /** Called once per change, with the reason why the peer port is not listening, or with an empty string once it is. */
   onListening(problem: string): void;
-  /** Somebody who is no replica yet asks with a client frame, valid only during the call. */
+  /** Called with a client frame from a node that is not a member yet. `frame` is valid only during the call. */
   onGuest(frame: Uint8Array, guest: Guest): void;
-  /** `head` and `tail` are valid only during the call. An error thrown here closes the connection as garbage. */
+  /**
+   * `head` and `tail` are valid only during the call. Throwing marks the frame as invalid and closes the connection.
+   */
   onFrame(from: ReplicaId, kind: number, head: Uint8Array, tail: Uint8Array): void;
 }
 
-/** Where each replica may be, as `host:port`, the likeliest first; none: that is not known. */
+/** The possible `host:port` addresses of each node, the most likely first. The list is empty if none is known. */
 export type Places = ReadonlyMap<ReplicaId, readonly string[]>;
 
 export interface PeerCounters {
@@ -53,7 +60,7 @@ export interface PeerCounters {
   readonly sentBytes: number;
   readonly receivedFrames: number;
   readonly receivedBytes: number;
-  /** Frames that found no connection or a full queue. */
+  /** Frames dropped because there was no connection or the queue was full. */
   readonly dropped: number;
   readonly garbage: number;
   readonly refused: number;
@@ -61,28 +68,30 @@ export interface PeerCounters {
 
 export interface Network {
   /**
-   * Listens and begins to connect. An address that is not there yet is waited for, in the background.
+   * Starts listening and dialling. If the listen address is not available yet, keeps retrying in the background.
    *
-   * @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO, ERAFT_CONFIG
+   * @throws EraftError `ERAFT_PORT_IN_USE`, `ERAFT_IO` or `ERAFT_CONFIG`.
    */
   start(host: NetworkHost): Promise<void>;
   /**
-   * Queues one frame: `sealed` is prefix and head, `tail` its raw bytes. Both belong to the network from now on, until `gone`:
-   * called once, when the last byte of `tail` has left or never will. Not called for a frame that was dropped.
+   * Queues one frame. The caller must not modify the buffers until `onWritten` is called.
    *
-   * @returns false when it was dropped: no connection, or the queue of this peer is full
+   * @param sealed - The frame's prefix and head.
+   * @param tail - The raw bytes that follow the head.
+   * @param onWritten - Called once, when `tail` has been written or discarded. Not called if this method returns false.
+   * @returns False if the frame was dropped, because there is no connection or the peer's queue is full.
    */
   send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): boolean;
-  /** Who the peers are from now on. Connections with others end. Before `start`, too. */
+  /** Replaces the set of peers, and closes the connections to all other nodes. May be called before `start`. */
   setPeers(peers: Places): void;
-  /** Writes what was queued since the last flush, in one system call for each peer. */
+  /** Writes the frames queued since the last flush, with one system call per peer. */
   flush(): void;
-  /** Says hello again to everybody: something in it has changed. */
+  /** Sends a new hello to all peers. Call it after the hello's contents have changed. */
   announce(): void;
-  /** Ends the connections with this peer, which may try again. */
+  /** Closes the connections to a peer. The peer may reconnect. */
   disconnect(id: ReplicaId): void;
   connected(id: ReplicaId): boolean;
-  /** Bytes that wait for this peer to take them. */
+  /** Returns the number of bytes in the send queue of a peer. */
   queuedBytes(id: ReplicaId): number;
   counters(): readonly PeerCounters[];
   close(): Promise<void>;

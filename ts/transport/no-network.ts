@@ -1,6 +1,6 @@
 import type { Network, PeerCounters } from './network.js';
 
-/** The network of a store alone: nobody is there. */
+/** The network of a standalone store, which has no peers. */
 export class NoNetwork implements Network {
   async start(): Promise<void> {}
 

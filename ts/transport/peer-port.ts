@@ -14,43 +14,47 @@ import { refusalAtGate } from './peer-tls.js';
 import { type LinkEvents, TcpLink } from './tcp-link.js';
 
 export interface PeerPortOptions {
-  /** `host:port` to listen on. */
+  /** The `host:port` to listen on. */
   readonly listen: string;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly keepAlive: boolean;
   readonly tls?: Tls | undefined;
-  /** Of every connection that comes in. */
+  /** The handlers for every accepted connection. */
   readonly events: LinkEvents;
-  /** Why nobody can call; '' when they can. Once per change. */
+  /** Called once per change, with the reason why the port is not listening, or with an empty string once it is. */
   readonly onListening: (problem: string) => void;
 }
 
-const STRANGERS_MAX = 64; // connections that have not shown who they are
+const STRANGERS_MAX = 64; // connections that have not completed the handshake
 const GUESTS_MAX = 16;
-const SILENT_LOOKS_MAX = 6; // of the watchdog
+const SILENT_LOOKS_MAX = 6; // in watchdog ticks
 const LISTEN_RETRY_MS = 1_000;
-const CLOSE_MS = 500; // for the last bytes of a peer that is slow to take them
+const CLOSE_MS = 500; // how long `close` waits for slow peers to read the last bytes
 
-/** What may be there later: a name that does not resolve yet, an address that this machine does not have yet, files. */
+/**
+ * Listen errors that may pass: the name does not resolve yet, the address is not assigned yet, or file descriptors ran
+ * out.
+ */
 const PASSING: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL', 'EMFILE', 'ENFILE']);
 
 /**
- * Where other replicas call. Anybody can, so those that have not shown who they are cannot take much: when there are too many,
- * the oldest one goes, of the address that has the most. A replica says hello at once, and is never the oldest for long.
+ * Accepts connections on the peer port. Anyone can connect, so the number of unauthenticated connections is limited. At
+ * the limit, the oldest one from the address with the most connections is closed. A real peer sends its hello at once,
+ * so it is unlikely to be evicted.
  */
 export class PeerPort {
   readonly #o: PeerPortOptions;
   readonly #address: HostPort;
   readonly #server: Server;
   readonly #strangers = new Set<TcpLink>();
-  readonly #guests = new Set<TcpLink>(); // strangers whose questions are being answered
-  readonly #sockets = new Set<Socket>(); // the server closes when they have
+  readonly #guests = new Set<TcpLink>(); // connections with a join request in progress
+  readonly #sockets = new Set<Socket>(); // the server closes only after all of these have
   #gate: Gate | undefined;
   #problem = '';
   #closed = false;
 
-  /** @throws EraftError ERAFT_CONFIG */
+  /** @throws EraftError `ERAFT_CONFIG` if the listen address is invalid. */
   constructor(options: PeerPortOptions) {
     this.#o = options;
     this.#address = parseHostPort(options.listen);
@@ -58,36 +62,39 @@ export class PeerPort {
     if (!options.keepAlive) this.#server.unref();
   }
 
-  /** Resolves when it listens, or is to try again in the background. @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO */
+  /**
+   * Resolves once the port is listening, or once a retry is scheduled after a transient error.
+   * @throws EraftError `ERAFT_PORT_IN_USE` or `ERAFT_IO`.
+   */
   async open(): Promise<void> {
     try {
       await this.#listen();
     } catch (error) {
       const { code = '', message } = error as NodeJS.ErrnoException;
       const taken = code === 'EADDRINUSE';
-      const what = `cannot listen for peers on ${this.#o.listen}: ${taken ? 'another process listens there' : message}`;
+      const what = `cannot listen for peers on ${this.#o.listen}: ${taken ? 'the address is already in use' : message}`;
       if (!PASSING.has(code)) throw new EraftError(taken ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', what, { cause: error });
       this.#tryLater(what);
     }
     this.#gate = this.#o.tls?.gate({ callers: 'nodes', pass: (socket) => this.#meet(socket), refusal: refusalAtGate });
   }
 
-  /** Of use when the system chose it; 0: it does not listen yet. */
+  /** The bound port, which is useful if the OS chose it. Zero while not listening. */
   get port(): number {
     const address = this.#server.address();
     return typeof address === 'object' && address !== null ? address.port : 0;
   }
 
-  /** It has shown who it is, or is gone. */
+  /** Stops tracking a connection that has completed the handshake or has closed. */
   forget(link: TcpLink): void {
     this.#strangers.delete(link);
     this.#guests.delete(link);
   }
 
-  /** Has a question answered that takes longer than strangers are given. A few at a time. */
+  /** Passes a join request to the handler, and exempts its connection from the handshake timeout. */
   receive(link: TcpLink, question: Uint8Array, host: Pick<NetworkHost, 'onGuest'>): void {
     if (this.#guests.has(link) || this.#guests.size >= GUESTS_MAX) {
-      link.close('too many questions of strangers');
+      link.close('too many concurrent join requests');
       return;
     }
     this.#strangers.delete(link);
@@ -104,9 +111,9 @@ export class PeerPort {
     });
   }
 
-  /** The watchdog's: ends those that say nothing. */
+  /** Closes unauthenticated connections that have been silent for too long. */
   look(): void {
-    for (const link of [...this.#strangers]) if (++link.quietIn > SILENT_LOOKS_MAX) link.close('it says nothing');
+    for (const link of [...this.#strangers]) if (++link.quietIn > SILENT_LOOKS_MAX) link.close('timed out waiting for a hello');
   }
 
   async close(): Promise<void> {
@@ -126,12 +133,12 @@ export class PeerPort {
     return new Promise((resolve, reject) => {
       const onListening = (): void => {
         server.off('error', onError);
-        server.on('error', (error) => this.#o.logger.warn('a peer connection could not be accepted', { error }));
+        server.on('error', (error) => this.#o.logger.warn('cannot accept a peer connection', { error }));
         if (this.#closed) server.close();
         resolve();
       };
       const onError = (error: Error): void => {
-        server.off('listening', onListening); // it is tried again
+        server.off('listening', onListening); // a retry registers a new listener
         reject(error);
       };
       server.once('error', onError);

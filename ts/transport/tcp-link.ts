@@ -12,38 +12,43 @@ import {
 import type { ReplicaId } from '../raft/messages.js';
 import type { FrameReader } from './frame-reader.js';
 
-/** What a link reports. `closed` comes exactly once, last, with what went wrong ('' = the other end closed). */
+/**
+ * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
+ * normally.
+ */
 export interface LinkEvents {
   hello(link: TcpLink, hello: PeerHello): void;
   refusal(link: TcpLink, refusal: PeerRefusal): void;
   frame(link: TcpLink, kind: number, head: Uint8Array, tail: Uint8Array): void;
-  /** A client frame, asked by somebody who is no replica yet, or the answer to it. */
+  /** Called with the client frame of a join request or of its response. */
   guest(link: TcpLink, kind: number, frame: Uint8Array): void;
   garbage(link: TcpLink, error: unknown): void;
   closed(link: TcpLink, why: string): void;
 }
 
-/** Looks of the watchdog in which nothing is taken from the queue: then it hangs up. */
+/** The connection is closed if its send queue makes no progress for this many watchdog ticks. */
 const STALLED_LOOKS_MAX = 20;
-/** Looks of the watchdog that a frame may take; one more for so many bytes of it. */
+/**
+ * A frame must arrive within this many watchdog ticks, plus one tick for each `BYTES_PER_TICK_MIN` bytes of its size.
+ */
 const FRAME_LOOKS_MAX = 20;
 const BYTES_PER_LOOK_MIN = 16 * KiB;
 
-/** One TCP connection: frames in, frames out, nothing of what they mean but who is at the other end. */
+/** One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake. */
 export class TcpLink {
-  /** Who is at the other end: known to the side that dialled, to the other after the first hello. */
+  /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
   peer: ReplicaId;
-  /** Which process of that replica; '' before the handshake is done. */
+  /** The peer's incarnation id. Empty until the handshake completes. */
   boot = '';
-  /** One side has said why it does not talk to the other. */
+  /** True if either side has sent a refusal. */
   refused = false;
-  /** What the system said when the connection broke, or was not made. */
+  /** The socket error that broke the connection or prevented it, if any. */
   error: NodeJS.ErrnoException | null = null;
   sentFrames = 0;
   sentBytes = 0;
   receivedFrames = 0;
   receivedBytes = 0;
-  /** Since the last look of the watchdog. */
+  /** Counted in watchdog ticks. */
   quietIn = 0;
   quietOut = 0;
   #stalled = 0;
@@ -71,7 +76,7 @@ export class TcpLink {
     socket.on('close', () => this.close(''));
   }
 
-  /** Where the other end is, for people. */
+  /** The remote address and port, for messages. */
   get place(): string {
     return `${this.socket.remoteAddress}:${this.socket.remotePort}`;
   }
@@ -80,12 +85,12 @@ export class TcpLink {
     return !this.#closed;
   }
 
-  /** The handshake is done. */
+  /** True once the handshake has completed. */
   get admitted(): boolean {
     return this.boot !== '';
   }
 
-  /** The other end is process `boot` of `peer`, and may send frames of that length from now on. */
+  /** Completes the handshake: records the peer's identity, and sets the maximum size of its frames. */
   admit(peer: ReplicaId, boot: string, frameBytesMax: number): void {
     this.peer = peer;
     this.boot = boot;
@@ -93,8 +98,9 @@ export class TcpLink {
   }
 
   /**
-   * For the watchdog, once per look: has a frame begun whose rest does not come? Bytes alone are no sign of life, since they
-   * can be those that one wrong length waits for. A long frame has the time that a slow network needs for it.
+   * Returns true if a partly received frame has timed out. Called once per watchdog tick. Incoming bytes alone do not
+   * prove progress, because a corrupted length can swallow all later frames. Large frames get more time, to allow for
+   * slow networks.
    */
   waitsInVain(): boolean {
     const { partialBytes } = this.#reader;
@@ -103,35 +109,39 @@ export class TcpLink {
     return this.#frameLooks > FRAME_LOOKS_MAX + partialBytes / BYTES_PER_LOOK_MIN;
   }
 
-  /** For the watchdog, on a link to send on: says something when it is idle, and gives up a peer that takes nothing. */
+  /**
+   * Sends a keep-alive if the connection is idle, and closes it if the peer has stopped reading. Called once per
+   * watchdog tick on sending connections.
+   */
   lookAtQueue(): void {
     const queued = this.queuedBytes;
-    const taken = this.sentBytes - queued; // not the length of the queue: with TLS, each write stays there for a turn
+    // Measure drained bytes, not the queue length: with TLS, each write stays queued for a turn.
+    const taken = this.sentBytes - queued;
     this.#stalled = queued > 0 && taken === this.#takenBytes ? this.#stalled + 1 : 0;
     this.#takenBytes = taken;
-    if (this.#stalled > STALLED_LOOKS_MAX) this.close('it takes nothing');
+    if (this.#stalled > STALLED_LOOKS_MAX) this.close('the peer has stopped reading');
     else if (queued === 0 && ++this.quietOut > 1) {
       this.send(encodeRaftFrame([]), []);
       this.flush();
     }
   }
 
-  /** Accepted by our side of the system and not yet by the network: bytes that this peer makes us hold. */
+  /** The bytes that were written to the socket object but are still buffered in this process. */
   get queuedBytes(): number {
     return this.socket.writableLength;
   }
 
-  /** Bytes that lie in the reader's own room. */
+  /** Processes `bytes` bytes that were received directly into the frame reader's buffer. */
   received(bytes: number): void {
     this.#read(() => this.#reader.received(bytes, this.#sink), bytes);
   }
 
-  /** Bytes in a buffer of their own. */
+  /** Processes bytes that were received in a separate buffer. */
   push(chunk: Uint8Array): void {
     this.#read(() => this.#reader.push(chunk, this.#sink), chunk.length);
   }
 
-  /** Queues a frame; `flush` writes all that was queued in one go. */
+  /** Queues a frame. `flush` writes all queued frames at once. */
   send(sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): void {
     if (this.#closed) return;
     if (!this.#corked) {
@@ -154,7 +164,7 @@ export class TcpLink {
     this.flush();
   }
 
-  /** Says why, and ends the connection when that has left. */
+  /** Sends a refusal, and closes the connection once it is written. */
   refuse(refusal: PeerRefusal): void {
     this.refused = true;
     this.send(encodePeerRefusal(refusal), []);
@@ -167,7 +177,7 @@ export class TcpLink {
     this.socket.uncork();
   }
 
-  /** When what was sent so far has left, whether or not the other side ends it too. */
+  /** Closes the connection after the queued frames are written, without waiting for the other side. */
   end(why: string): void {
     this.#why ||= why;
     this.flush();
@@ -195,7 +205,7 @@ export class TcpLink {
       read();
     } catch (error) {
       if (!this.#closed) this.#events.garbage(this, error);
-      this.close('it sent what is no frame');
+      this.close('received an invalid frame');
     }
   }
 
@@ -206,6 +216,6 @@ export class TcpLink {
     else if (kind === PEER_FRAME.refusal) this.#events.refusal(this, decodePeerRefusal(head));
     else if (this.admitted) this.#events.frame(this, kind, head, tail);
     else if (kind === PEER_FRAME.question || kind === PEER_FRAME.answer) this.#events.guest(this, kind, head);
-    else throw new Error(`a frame of kind ${kind} before the hello`);
+    else throw new Error(`received a frame of kind ${kind} before the hello`);
   };
 }

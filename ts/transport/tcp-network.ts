@@ -1,9 +1,11 @@
-// Links over TCP. Each pair of replicas has two connections: who is to receive dials, who is to send accepts. Bulk flows
-// from the leader to the others, and only the side that dials can have node:net read into a buffer of its own choosing,
-// so this is the way in which receiving costs no allocation, whoever leads.
+// The `Network` over TCP. Each pair of nodes has two connections, one per direction: the receiver dials, and the sender
+// accepts. Only a dialling socket lets node:net read into a caller-supplied buffer, so this way receiving allocates
+// nothing, whichever node leads.
 //
-// What comes in over a connection can end that connection, never the replica. Files: peer-port.ts accepts, tcp-link.ts is one
-// connection, tcp-peer.ts the two of a pair; here they are made, judged and given up. complaints.ts tells what goes wrong.
+// Invalid input can close its connection, but never fails the node.
+//
+// This file dials, runs the handshake and detects dead connections. `PeerListener` accepts connections, `TcpConnection`
+// is one connection, `Peer` holds the two of a pair, and `PeerErrorLog` reports errors.
 import { connect } from 'node:net';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
@@ -25,29 +27,30 @@ import { byUs, hungUpOnTls, runsTwice, unreachable } from './trouble.js';
 
 export interface TcpNetworkOptions {
   readonly id: ReplicaId;
-  /** `host:port` to listen on. */
+  /** The `host:port` to listen on. */
   readonly listen: string;
-  /** Where the others are, `host:port`, as far as is known before `setPeers` is called. */
+  /** The `host:port` of each peer. Used until `setPeers` is called. */
   readonly peers: ReadonlyMap<ReplicaId, string>;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Bytes waiting for one peer; over it, frames to it are dropped. */
+  /** The size limit of each peer's send queue. Frames beyond it are dropped. */
   readonly queueBytesMax: number;
-  /** false: connections do not keep the process running. */
+  /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
   readonly tls?: Tls | undefined;
-  /** An idle sender says so this often; ms. */
+  /** The interval of the watchdog, which also sends keep-alives on idle connections. */
   readonly pingMs?: number;
 }
 
 const PING_MS = 500;
-// In looks of the watchdog, one each PING_MS:
-const QUIET_LOOKS_MAX = 6; // nothing received: the connection is dead, dial again. Also for connecting and the handshake
-const STEADY_LOOKS = 10; // connected: next time it may be dialled quickly again
-const CALL_BACK_MS = 1_000; // at most one such hurry in that time
+// The next two constants count watchdog ticks, which are `PING_MS` apart.
+// A dialled connection that receives nothing for this long is redialled. Also limits connecting and the handshake.
+const QUIET_LOOKS_MAX = 6;
+const STEADY_LOOKS = 10; // after being connected for this long, a peer's backoff is reset
+const CALL_BACK_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
 
-const TAKEN = 'another process has taken its place';
+const TAKEN = 'a new process of the peer has connected';
 
 export class TcpNetwork implements Network {
   readonly #options: TcpNetworkOptions;
@@ -78,7 +81,7 @@ export class TcpNetwork implements Network {
     });
   }
 
-  /** Where it listens: of use when the port was chosen by the system. */
+  /** The bound port, which is useful if the OS chose it. */
   get port(): number {
     return this.#port.port;
   }
@@ -90,7 +93,9 @@ export class TcpNetwork implements Network {
     }
   }
 
-  /** @param addresses - where to look for it from now on; what is none changes nothing */
+  /**
+   * Adds a peer, or updates its addresses. Invalid addresses are ignored, and if none is valid, the old ones are kept.
+   */
   setAddress(id: ReplicaId, ...addresses: readonly string[]): Peer {
     const peer = this.#peers.get(id) ?? new Peer(id, new Backoff(this.#options.random));
     this.#peers.set(id, peer);
@@ -104,8 +109,8 @@ export class TcpNetwork implements Network {
   #part(peer: Peer): void {
     this.#peers.delete(peer.id);
     peer.timer?.cancel();
-    peer.inbound?.close('it is no member any more');
-    peer.outbound?.end('it is no member any more');
+    peer.inbound?.close('the peer is no longer a member');
+    peer.outbound?.end('the peer is no longer a member');
     if (peer.connected) this.#host?.onConnected(peer.id, false);
   }
 
@@ -164,14 +169,14 @@ export class TcpNetwork implements Network {
     await this.#port.close();
   }
 
-  // ---- connections that we dial, to receive on
+  // ---- Dialled connections, on which this node receives
 
   #dial(peer: Peer, tls = this.#options.tls ?? null): void {
     const host = this.#host;
     const { place } = peer;
     if (this.#closed || host === null || place === null) return;
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);
-    reader.frameBytesMax = PEER_HELLO_BYTES_MAX; // until it is known who answers
+    reader.frameBytesMax = PEER_HELLO_BYTES_MAX; // until the handshake completes
     const onread = {
       buffer: () => reader.room(),
       callback: (bytes: number) => {
@@ -187,19 +192,19 @@ export class TcpNetwork implements Network {
     socket.once(tls === null ? 'connect' : 'secureConnect', () => link.sendHello(host.hello(peer.id)));
   }
 
-  /** It has called, so it is there: now is the time to call back, whatever was waited for. */
+  /** Dials a peer at once, skipping the backoff, because its incoming connection shows that it is up. */
   #callBack(peer: Peer): void {
     const now = this.#options.clock.now();
     const { inbound } = peer;
     const stuck = inbound?.socket.connecting === true && inbound.quietIn > 0;
     if ((inbound !== undefined && !stuck) || now - peer.calledBackAt < CALL_BACK_MS) return;
     peer.calledBackAt = now;
-    inbound?.close('it has called meanwhile');
+    inbound?.close('redialling because the peer has connected');
     peer.timer?.cancel();
     this.#dial(peer);
   }
 
-  /** We dialled: ours was the first hello; what follows theirs is what they have to say. */
+  /** On a dialled connection, this node sends the first hello. The peer replies with its own, and then sends frames. */
   readonly #dialled: LinkEvents = {
     hello: (link, hello) => {
       const host = this.#host;
@@ -211,7 +216,7 @@ export class TcpNetwork implements Network {
         return;
       }
       if (link.admitted) {
-        if (link.boot !== hello.boot) throw new Error('another process speaks on the same connection');
+        if (link.boot !== hello.boot) throw new Error('the peer incarnation changed within one connection');
         host.onHello(hello);
         return;
       }
@@ -225,7 +230,7 @@ export class TcpNetwork implements Network {
     refusal: (link, refusal) => this.#complaints.refused(this.#peers.get(link.peer), link, refusal),
     frame: (link, kind, head, tail) => this.#host?.onFrame(link.peer, kind, head, tail),
     guest: () => {
-      throw new Error('a question of somebody whom we have called');
+      throw new Error('received a join frame on a dialled connection');
     },
     garbage: (link, error) => this.#complaints.garbage(this.#peers.get(link.peer), link, error),
     closed: (link, why) => {
@@ -234,7 +239,7 @@ export class TcpNetwork implements Network {
       peer.retire(link);
       peer.inbound = undefined;
       this.#settle(peer);
-      if (this.#closed || peer.inbound !== undefined) return; // it has called meanwhile, and was called back
+      if (this.#closed || peer.inbound !== undefined) return; // a dial-back has already replaced the connection
       if (this.#options.tls?.isOptional === true && hungUpOnTls(link)) {
         this.#dial(peer, null);
         return;
@@ -250,14 +255,16 @@ export class TcpNetwork implements Network {
     },
   };
 
-  // ---- connections that they dial, for us to send on
+  // ---- Accepted connections, on which this node sends
 
-  /** Their hello comes first and ours is the answer; then we send. */
+  /**
+   * On an accepted connection, the peer sends the first hello. This node replies with its own, and then sends frames.
+   */
   readonly #accepted: LinkEvents = {
     hello: (link, hello) => {
       const host = this.#host;
       if (host === null) return;
-      if (link.admitted) throw new Error('a second hello');
+      if (link.admitted) throw new Error('received a second hello on an accepted connection');
       const refusal = judgeCertificate(link, hello) ?? host.judge(hello, null);
       if (refusal !== null) {
         this.#complaints.refuseCaller(this.#peers.get(hello.replica), link, hello, refusal);
@@ -265,21 +272,21 @@ export class TcpNetwork implements Network {
       }
       const peer = this.#peers.get(hello.replica) ?? this.setAddress(hello.replica, hello.peerAddress);
       if (peer.connected && peer.inbound !== undefined && peer.inbound.boot !== hello.boot) {
-        peer.second?.link.close('another one has called');
+        peer.second?.link.close('superseded by a newer connection for the same node');
         peer.second = { link, hello, receivedBytes: peer.inbound.receivedBytes, looks: 0 };
         return;
       }
       this.#take(host, peer, link, hello);
     },
     refusal: (link, refusal) => {
-      if (!link.admitted) throw new Error('a refusal of somebody who has not said who it is');
+      if (!link.admitted) throw new Error('received a refusal before the hello');
       this.#complaints.refused(this.#peers.get(link.peer), link, refusal);
     },
     frame: () => {
-      throw new Error('a frame on the connection that is ours to send on');
+      throw new Error('received a frame on a send-only connection');
     },
     guest: (link, kind, frame) => {
-      if (kind !== PEER_FRAME.question || this.#host === null) throw new Error('an answer to no question');
+      if (kind !== PEER_FRAME.question || this.#host === null) throw new Error('received an unexpected join frame');
       this.#port.receive(link, frame, this.#host);
     },
     garbage: (link, error) => this.#complaints.garbage(this.#peers.get(link.peer), link, error),
@@ -294,10 +301,10 @@ export class TcpNetwork implements Network {
     },
   };
 
-  /** From now on we send on this one. */
+  /** Makes an accepted connection the one on which this node sends to `peer`. */
   #take(host: NetworkHost, peer: Peer, link: TcpLink, hello: PeerHello): void {
     this.#port.forget(link);
-    // The old ones go first, so that the host hears that what was on its way there may be lost.
+    // Close the old connections first, so that the handler learns that frames in flight may be lost.
     peer.outbound?.close('replaced by a newer connection');
     if (peer.inbound?.admitted === true && peer.inbound.boot !== hello.boot) peer.inbound.close(TAKEN);
     link.admit(peer.id, hello.boot, PEER_HELLO_BYTES_MAX);
@@ -310,9 +317,9 @@ export class TcpNetwork implements Network {
   }
 
   /**
-   * Two processes say that they are this replica. After a restart the first one's connection ends any moment, and the second one
-   * takes its place. But if the first one still speaks, one data folder was copied: the second one is refused. It has shown who
-   * it is, so it is told who we are, which makes it believe us.
+   * Handles two processes that claim the same node id. After a restart, the old connection soon ends, and the new
+   * process takes over. If the first process is still sending, the data directory was copied, and the second process is
+   * refused. It receives this node's hello first, so that it treats the refusal as authenticated.
    */
   #judgeSecond(host: NetworkHost, peer: Peer, second: SecondCaller): void {
     const { inbound, outbound, hello } = peer;
@@ -326,9 +333,12 @@ export class TcpNetwork implements Network {
     this.#complaints.tell(peer, byUs(refusal, true));
   }
 
-  // ---- what is told to the host
+  // ---- Connection state
 
-  /** After any change of a peer's links: tells the host when both directions work, or no longer. */
+  /**
+   * Notifies the handler if a peer has become connected in both directions, or no longer is. Call it after any change
+   * to the peer's connections.
+   */
   #settle(peer: Peer): void {
     const connected = peer.isWhole;
     if (connected === peer.connected) return;
@@ -342,9 +352,9 @@ export class TcpNetwork implements Network {
     if (!connected && host !== null && second?.link.open === true) this.#take(host, peer, second.link, second.hello);
   }
 
-  // ---- what goes wrong
+  // ---- Watchdog
 
-  /** One timer for all links: says something on idle ones, gives up on dead ones. */
+  /** One timer for all connections. It sends keep-alives on idle ones, and closes dead ones. */
   #watch(): void {
     this.#watchdog = this.#options.clock.after(this.#options.pingMs ?? PING_MS, () => {
       this.#port.look();
@@ -356,8 +366,8 @@ export class TcpNetwork implements Network {
   #look(peer: Peer): void {
     const { inbound, outbound } = peer;
     if (inbound !== undefined && ++inbound.quietIn > QUIET_LOOKS_MAX) {
-      inbound.close(inbound.admitted ? 'it has fallen silent' : 'it does not answer');
-    } else if (inbound?.waitsInVain() === true) inbound.close('the rest of a frame does not come');
+      inbound.close(inbound.admitted ? 'the peer has stopped sending' : 'timed out waiting for a response');
+    } else if (inbound?.waitsInVain() === true) inbound.close('timed out waiting for the rest of a frame');
     outbound?.lookAtQueue();
     if (peer.second !== undefined && this.#host !== null) this.#judgeSecond(this.#host, peer, peer.second);
     if (!peer.connected) return;

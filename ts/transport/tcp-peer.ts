@@ -8,39 +8,41 @@ import type { PeerCounters } from './network.js';
 import type { TcpLink } from './tcp-link.js';
 import type { Trouble } from './trouble.js';
 
-/** Another process of a replica that is connected already. It waits until it is known whether the first one lives. */
+/**
+ * A connection from a second process with the id of a connected peer. It waits until the first process proves alive or
+ * dead.
+ */
 export interface SecondCaller {
   readonly link: TcpLink;
   readonly hello: PeerHello;
-  /** What the first one had sent when the second one called. */
+  /** The bytes received from the first process when the second one connected. */
   readonly receivedBytes: number;
   looks: number;
 }
 
-/** One other replica: the connection that we receive on, the one that we send on, and what both have seen. */
+/** The connection state of one peer: the receiving connection, the sending connection, and their counters. */
 export class Peer {
   readonly id: ReplicaId;
   readonly backoff: Backoff;
-  /** Where it may be, the likeliest first. */
+  /** The peer's possible addresses, the most likely first. */
   #places: readonly HostPort[] = [];
-  /** Attempts to dial it since one went well. */
+  /** The number of failed dials since the addresses last changed. It selects the next address to try. */
   #misses = 0;
-  /** We dialled it, and receive on it. */
+  /** The connection that this node dialled, and on which it receives. */
   inbound: TcpLink | undefined;
-  /** It dialled us; we send on it. Always admitted. */
+  /** The connection that the peer dialled, and on which this node sends. Its handshake is always complete. */
   outbound: TcpLink | undefined;
-  /** What it said when it dialled us. */
+  /** The hello that the peer sent when it dialled. */
   hello: PeerHello | undefined;
   second: SecondCaller | undefined;
   connected = false;
-  /** The next attempt to dial it. */
   timer: Timer | undefined;
-  /** When its own call last made us dial at once. */
+  /** When an incoming connection last made this node dial back at once. */
   calledBackAt = Number.NEGATIVE_INFINITY;
-  /** As it was told to the host. */
+  /** The error that was last reported to the handler. */
   trouble: Trouble | null = null;
   troubleAt = Number.NEGATIVE_INFINITY;
-  /** Looks of the watchdog since it was connected. */
+  /** The number of watchdog ticks since the peer connected. */
   steadyLooks = 0;
   dropped = 0;
   garbage = 0;
@@ -52,13 +54,18 @@ export class Peer {
     this.backoff = backoff;
   }
 
-  /** Where to dial it next: the places that are known, in turn, then the one that it has named itself. null: nowhere yet. */
+  /**
+   * The address to dial next, or null if none is known. Rotates through the known addresses and the one in the peer's
+   * hello.
+   */
   get place(): HostPort | null {
     const places = this.#allPlaces;
     return places[this.#misses % places.length] ?? null;
   }
 
-  /** Is `place` less likely than another one? Then whoever else is found there is nobody's trouble. */
+  /**
+   * True if `address` is not the most likely one. Finding no process there, or a different one, is then not reported.
+   */
   get isGuessed(): boolean {
     return this.#misses % this.#allPlaces.length > 0;
   }
@@ -74,17 +81,16 @@ export class Peer {
     this.#misses = 0;
   }
 
-  /** It was not found where it was looked for. */
   missed(): void {
     this.#misses += 1;
   }
 
-  /** Do both links work, and lead to one process? */
+  /** True if both connections are established, and lead to the same process. */
   get isWhole(): boolean {
     return this.inbound?.admitted === true && this.inbound.boot === this.outbound?.boot;
   }
 
-  /** Keeps the counts of a link that is gone. */
+  /** Adds the counters of a closed connection to the peer's totals. */
   retire(link: TcpLink): void {
     this.#past.sentFrames += link.sentFrames;
     this.#past.sentBytes += link.sentBytes;

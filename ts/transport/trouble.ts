@@ -5,17 +5,23 @@ import { tlsReason } from '../tls/reasons.js';
 import type { HostPort } from './address.js';
 import type { TcpLink } from './tcp-link.js';
 
-/** Why a replica does not take another one in. */
+/** The reason why this node refuses a peer. */
 export interface Refusal extends PeerRefusal {
-  /** `why` is for the operator of the replica that refuses. This is for the other side, which may be anybody. */
+  /**
+   * The reason that is sent to the other side, which may be an attacker. The inherited reason is for the local
+   * operator.
+   */
   readonly told: string;
 }
 
-/** Why a peer is not connected, or what is wrong with it although it is. */
+/** The reason why a peer is disconnected, or a problem that exists despite a connection. */
 export interface Trouble extends PeerRefusal {
-  /** We refuse it, it refuses us, or it cannot be reached. */
+  /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
   readonly by: 'us' | 'them' | 'network';
-  /** It has shown who it is. What anybody could have said must have no effect but to be shown. */
+  /**
+   * True if the peer has completed the handshake. An unauthenticated error may be displayed, but must have no other
+   * effect.
+   */
   readonly proven: boolean;
 }
 
@@ -27,40 +33,42 @@ export function byThem({ code, about, why }: PeerRefusal, proven: boolean): Trou
   return { by: 'them', code, about, why, proven };
 }
 
-/** @param why - what went wrong, if the system has not said so */
+/** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
 export function unreachable({ host, port }: HostPort, link: TcpLink, why: string): Trouble {
   const fault = tlsReason(link.error);
   if (fault !== undefined) return byUs({ code: 'ERAFT_TLS', about: 0, why: `${host}:${port}: ${fault}` }, false);
   const what = hungUpOnTls(link)
     ? HUNG_UP
-    : (NETWORK_ERRORS[link.error?.code ?? ''] ?? (why || 'it closed the connection'));
+    : (NETWORK_ERRORS[link.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
-  return { by: 'network', code, about: 0, why: `${host}:${port} cannot be reached: ${what}`, proven: false };
+  return { by: 'network', code, about: 0, why: `${host}:${port} is unreachable: ${what}`, proven: false };
 }
 
-const HUNG_UP = 'it hung up on TLS. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
+const HUNG_UP = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
 
 const NETWORK_ERRORS: Readonly<Record<string, string>> = {
-  ENOTFOUND: 'the name does not resolve (ENOTFOUND); it is looked up again at each attempt',
-  EAI_AGAIN: 'the name cannot be looked up now (EAI_AGAIN); it is looked up again at each attempt',
-  ECONNREFUSED: 'nothing listens there (ECONNREFUSED)',
+  ENOTFOUND: 'the host name does not resolve (ENOTFOUND); it is looked up again on each attempt',
+  EAI_AGAIN: 'the DNS lookup failed temporarily (EAI_AGAIN); it is repeated on each attempt',
+  ECONNREFUSED: 'connection refused (ECONNREFUSED)',
 };
 
-/** Two processes with one data folder, or its copy: both are named. */
+/**
+ * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. It names both.
+ */
 export function runsTwice(one: PeerHello, at: TcpLink, other: PeerHello, otherAt: TcpLink): PeerRefusal {
   const [first, second] = [placeOf(one, at), placeOf(other, otherAt)];
   const why =
-    `two processes run as replica ${one.replica}, with the same data: one at ${first}, which is connected, and ` +
-    `one at ${second}, which is refused. Stop one of them: a copied data folder must never run beside its original`;
+    `two processes run as node ${one.replica} with the same data: one at ${first}, which is connected, and ` +
+    `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
   return { code: 'ERAFT_REPLICA_TWICE', about: 0, why };
 }
 
 function placeOf({ clientAddress, boot }: PeerHello, { socket }: TcpLink): string {
   const clients = clientAddress === '' ? '' : `clients at ${clientAddress}, `;
-  return `${socket.remoteAddress} (${clients}start ${boot})`;
+  return `${socket.remoteAddress} (${clients}incarnation ${boot})`;
 }
 
-/** A replica without TLS takes the first bytes of it for garbage, and hangs up. */
+/** Returns whether the peer closed the connection during the TLS handshake, as a node without TLS does. */
 export function hungUpOnTls({ socket, error }: TcpLink): boolean {
   return isEncrypted(socket) && !socket.authorized && (socket.readableEnded || error?.code === 'ECONNRESET');
 }
