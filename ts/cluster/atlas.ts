@@ -4,62 +4,64 @@ import type { ShardMap } from '../proto/shard-map.js';
 import { Digest } from './digest.js';
 import { joined } from './known-facts.js';
 
-/** The group of the first shard, once the first group has no keys of users any more: the only one that is ever split off that. */
+/**
+ * The id of the first user shard. It is the only shard that is split off the meta group, and it takes all user keys.
+ */
 export const FIRST_SHARD = 2;
 
 /**
- * Which shards there are, and where they live, as far as one node has heard. Nodes tell each other, and compare what they know.
+ * A node's cache of shard descriptors. Descriptor broadcasts update it, and anti-entropy repairs missed updates.
  *
- * Ranges only ever shrink, by splits. So a shard ends where the next one begins, whatever is still believed of its end; and who knows
- * more groups knows more splits: their number is that of the map.
+ * Splits only shrink key ranges, so a shard ends where the next one starts, even if its cached end is stale. Each split
+ * adds a group, so the number of known groups serves as the version of the `ShardMap` that clients receive.
  */
 export class Atlas {
   readonly digest = new Digest();
-  /** As all nodes will know it. */
+  /** The descriptors by group, in the form to which all nodes converge. */
   readonly #known = new Map<number, ShardFacts>();
-  /** The same, but that nobody leads who cannot be reached from here. */
+  /** The same descriptors, with `leader` set to zero if that node is unreachable or has stepped down. */
   readonly #facts = new Map<number, ShardFacts>();
   readonly #reachable: Set<number>;
-  /** Of clients' keys, ascending; null: to be found anew. */
+  /** The cached result of `shards`. Null if it must be recomputed, as for the next two fields. */
   #shards: readonly ShardFacts[] | null = null;
   #isWhole: boolean | null = null;
   #map: ShardMap | null = null;
-  /** Counts what was news. */
+  /** Increases whenever the local view changes. */
   version = 0;
 
-  /** @param node - this one */
   constructor(node: number) {
     this.#reachable = new Set([node]);
   }
 
-  /** What other nodes are told of the group: its last leader is named as long as it has not said that it leads no more. */
+  /**
+   * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that is unreachable.
+   */
   knownOf(group: number): ShardFacts | undefined {
     return this.#known.get(group);
   }
 
-  /** All that this node knows of those parts that a node with these sums knows otherwise. */
+  /** Yields the descriptors in every digest bucket whose sum differs from a peer's. */
   *differing(parts: readonly number[]): Iterable<ShardFacts> {
     const isOther = this.digest.parts.map((sum, i) => sum !== parts[i]);
     for (const facts of this.#known.values()) if (isOther[Digest.partOf(facts.group)]) yield facts;
   }
 
-  /** How many are known. */
   get groups(): number {
     return this.#facts.size;
   }
 
-  /** `leader`: 0 as long as nobody is known who leads it and can be reached. */
+  /** Returns a group's descriptor. Its `leader` is zero unless a reachable leader is known. */
   find(group: number): ShardFacts | undefined {
     return this.#facts.get(group);
   }
 
-  /** Nodes that have a replica of the group, or are to get one. */
+  /** Returns the nodes that have a voter or a learner of the group. */
   holdersOf(group: number): readonly number[] {
     const { nodes = [], learners = [] } = this.#facts.get(group) ?? {};
     return [...nodes, ...learners];
   }
 
-  /** Returns whether it is news. */
+  /** Merges a received descriptor into the cache. Returns whether anything changed. */
   learn(told: ShardFacts): boolean {
     const before = this.#known.get(told.group);
     const facts = before === undefined ? told : joined(before, told);
@@ -78,13 +80,13 @@ export class Atlas {
     this.version += 1;
   }
 
-  /** That node cannot be reached: it leads nothing, as far as is known here. */
+  /** Marks a node as unreachable. The shards that it leads appear leaderless on this node. */
   onLost(node: number): void {
     this.#reachable.delete(node);
     this.#showThoseOf(node);
   }
 
-  /** It can be reached, and leads what it has led; if that has changed, it says so. */
+  /** Marks a node as reachable, and restores it as the leader of its shards. It broadcasts any changes itself. */
   onFound(node: number): void {
     this.#reachable.add(node);
     this.#showThoseOf(node);
@@ -99,7 +101,7 @@ export class Atlas {
     return this.#map;
   }
 
-  /** The shard that has this key, whose bytes are the code units of `key`. */
+  /** Returns the shard that contains `key`, which is a latin1 string with one code unit per byte. */
   shardOf(key: string): ShardFacts | undefined {
     const { shards } = this;
     let from = 0;
@@ -112,7 +114,10 @@ export class Atlas {
     return shards[from - 1];
   }
 
-  /** Does the map give this group less than somebody believes who takes `neighbour` for the next one? See `neighbourOf`. */
+  /**
+   * Returns whether `group` has a smaller range in this cache than in the map of a sender that lists `neighbor` as the
+   * next shard. See `neighbourOf`.
+   */
   hasSplit(group: number, neighbour: number): boolean {
     const facts = this.#facts.get(group);
     if (facts === undefined || neighbour === 0) return false;
@@ -125,20 +130,21 @@ export class Atlas {
   #draw(): ShardMap {
     const shards = this.shards.map(({ start, group }) => ({ start: Buffer.from(start, 'latin1'), group }));
     if (shards[0]?.start.length !== 0) {
-      // Nobody may have told of it since the start, as its nodes are away. The others must be found all the same.
+      // The first shard may be unknown because its nodes have been unreachable since this node started. Insert a
+      // default for it, so that the other shards remain routable.
       const group = this.#facts.size === 0 ? DEFAULT_GROUP : FIRST_SHARD;
       shards.unshift({ start: Buffer.alloc(0), group });
     }
     return { number: Math.max(1, this.#facts.size), shards };
   }
 
-  /** Those that have clients' keys, ascending. */
+  /** The shards that hold user keys, in key order. */
   get shards(): readonly ShardFacts[] {
     this.#shards ??= this.#sorted();
     return this.#shards;
   }
 
-  /** Is every key in a shard that is known? Just after a start, some may not have been heard of. */
+  /** Whether the known shards cover the whole key space. Some may still be unknown just after startup. */
   get isWhole(): boolean {
     this.#isWhole ??= this.shards[0]?.start === '' && this.shards.every((facts, i) => this.#isFollowed(facts, i));
     return this.#isWhole;
@@ -149,7 +155,10 @@ export class Atlas {
     return next === undefined ? end === '' : end === '' || end >= next.start;
   }
 
-  /** Of two that begin at the same key, one has not heard yet that the other took all: the newer one has it. */
+  /**
+   * If two descriptors have the same start key, the newer group wins: it took over all keys of the older one, whose
+   * descriptor is stale.
+   */
   #sorted(): readonly ShardFacts[] {
     const byStart = new Map<string, ShardFacts>();
     for (const facts of this.#facts.values()) {

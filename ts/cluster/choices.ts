@@ -6,14 +6,14 @@ const REPLICAS = 'setting/replicas';
 const EDITION = 'edition/';
 const EDITIONS_KEPT = 1_000;
 
-// SAFETY: a write of a controller that has been deposed, or one that was not answered in time.
-// Claim:   it undoes nothing that was chosen since.
-// Why:     each write makes the row of the next edition, on condition that it is absent; so does each load, before it reads. Whatever
-//          was still on its way then finds its edition taken.
-// Rests:   no write is on its way while EDITIONS_KEPT later ones are made.
-// Checked: test/placement/choices.test.ts
+// SAFETY: a write from a deposed controller, or one that timed out, may still be in flight.
+// Claim:   such a write never overwrites a later override.
+// Why:     every write also creates the next numbered fence key, on the condition that the key is absent. Every load
+//          first does the same with an empty write. A delayed write then finds that its fence key exists, and fails.
+// Assumes: no write stays in flight while FENCE_KEYS_KEPT later writes complete.
+// Tested:  test/placement/choices.test.ts
 class Fenced {
-  /** The rows may differ from what was read and written here. */
+  /** True after a failed write, when the stored keys may differ from the cached values. */
   isInDoubt = false;
   readonly #rows: Rows;
   #edition = 0;
@@ -22,7 +22,10 @@ class Fenced {
     this.#rows = rows;
   }
 
-  /** Shuts out all writes that were begun before, anywhere. If that fails, as on full disks, it is in doubt, and can still be read. */
+  /**
+   * Prevents all earlier in-flight writes, from any node, from taking effect. If that fails, for example on full disks,
+   * `needsReload` is set but reads still work.
+   */
   async takeOver(): Promise<void> {
     const [last = '0'] = (await this.#rows.scan(EDITION, 1, true)).values();
     this.#edition = Number(last);
@@ -34,14 +37,14 @@ class Fenced {
     return this.#rows.scan(prefix);
   }
 
-  /** @throws EraftError (rejects), and is in doubt then */
+  /** Writes the commands atomically with the next fence key. On failure, sets `needsReload` and rejects. */
   async write(commands: readonly SystemCommand[]): Promise<void> {
     const next = this.#edition + 1;
     const name = EDITION + digits(next);
     const own = [{ put: name, value: `${next}` }, { delete: EDITION + digits(next - EDITIONS_KEPT) }];
     try {
       if (!(await this.#rows.write([...own, ...commands], name)))
-        throw new EraftError('ERAFT_UNAVAILABLE', 'another node has placed shards meanwhile. Ask again');
+        throw new EraftError('ERAFT_UNAVAILABLE', 'another node changed the shard placement concurrently. Retry the request');
     } catch (error) {
       this.isInDoubt = true;
       throw error;
@@ -50,7 +53,7 @@ class Fenced {
   }
 }
 
-/** One kind of choice: a row for each shard that has one. */
+/** One kind of override, stored as one system key per shard and cached in memory. */
 class ByShard<T> {
   readonly #rows: Fenced;
   readonly #prefix: string;
@@ -71,7 +74,7 @@ class ByShard<T> {
     return this.#all.get(group);
   }
 
-  /** Returns whether it is another one than before. */
+  /** Stores a shard's override. Returns whether it changed. */
   async set(group: number, choice: T): Promise<boolean> {
     const value = JSON.stringify(choice);
     if (value === JSON.stringify(this.#all.get(group))) return false;
@@ -92,11 +95,14 @@ class ByShard<T> {
   }
 }
 
-/** What operators have chosen, and plans keep to. It stands in rows: whoever places shards next finds it there. */
+/**
+ * The placement overrides that operators have set, which every plan must respect. They are stored in system keys, so
+ * they survive a change of controller.
+ */
 export class Choices {
-  /** The nodes that a shard is to live on, ascending. */
+  /** The nodes to which each shard is pinned, in ascending order. */
   readonly pins: ByShard<readonly number[]>;
-  /** The node that is to lead it, whenever it can. */
+  /** The node that should lead each shard whenever it can. */
   readonly leaders: ByShard<number>;
   readonly #rows: Fenced;
   #replicas: number | undefined;
@@ -107,12 +113,12 @@ export class Choices {
     this.leaders = new ByShard(this.#rows, 'leader/');
   }
 
-  /** Of each shard without a pin, if somebody has said so. */
+  /** The number of replicas for unpinned shards, or undefined if no operator has set it. */
   get replicas(): number | undefined {
     return this.#replicas;
   }
 
-  /** A write has failed: they have to be loaded again. */
+  /** True after a failed write, until the next `load`. */
   get isInDoubt(): boolean {
     return this.#rows.isInDoubt;
   }
@@ -129,12 +135,12 @@ export class Choices {
     this.#replicas = count;
   }
 
-  /** Plans are free to do with this shard what is best. */
+  /** Removes all overrides of a shard. */
   async release(shard: number): Promise<void> {
     for (const kind of [this.pins, this.leaders]) await kind.end((group) => group === shard);
   }
 
-  /** The same as long as nothing else is chosen. */
+  /** Returns a value whose JSON changes only if an override changes. */
   toJSON(): unknown {
     return [this.pins, this.leaders, this.#replicas];
   }

@@ -16,20 +16,20 @@ import { keyOfBase64, lackOfRoom, objectionTo } from './split-rules.js';
 export interface ControllerPorts {
   readonly atlas: Atlas;
   readonly rows: Rows;
-  /** The group that all nodes belong to; once there are several shards, it holds the cluster's own rows. */
+  /** The id of the meta group, which all nodes belong to and which stores the system keys. */
   readonly first: number;
-  /** Of that group. */
+  /** Returns the configuration of the meta group. */
   readonly conf: () => GroupConf;
-  /** No split gives a node more. */
+  /** A split is rejected if it would give a node more shards than this. */
   readonly shardsOfNodeMax: number;
-  /** Has it been split ever? */
+  /** Returns whether the key space has ever been split. */
   readonly isSharded: () => boolean;
-  /** Does this node lead it, and know all that was committed before? */
+  /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly leads: () => boolean;
   readonly nodes: () => readonly PlanNode[];
-  /** Tells it to the node that leads the group. */
+  /** Sends a placement command to the leader of the group that it names. */
   readonly order: (word: GroupWord) => void;
-  /** Has `tick` called soon. */
+  /** Requests a call to `tick` soon. */
   readonly wake: () => void;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
@@ -43,19 +43,20 @@ interface Wish {
   readonly request: PlacementRequest;
   readonly isWanted: () => boolean;
   readonly done: (outcome: EraftError | Configuration) => void;
-  /** Of the shard that a split makes. */
+  /** For a split, the group id that was allocated for the child. Zero until then. */
   id: number;
 }
 
 /**
- * Decides where shards live. It runs on the node that leads the first group.
+ * Decides which nodes hold and lead each shard. It runs on the meta group's leader.
  *
- * SAFETY: it may end at any moment, and another one goes on.
- * Claim:   whatever it has begun is ended by the next one, or has changed nothing.
- * Why:     It remembers nothing that matters: what is wanted stands in rows, what is there is told by those who lead the shards, and it
- *          says again and again what is missing between the two. Each order names the members that it was planned on, so that a
- *          late one of an earlier controller is refused. A number for a new group is never given twice.
- * Checked: test/kv/placement.test.ts
+ * SAFETY: a controller can be replaced at any moment.
+ * Claim:   any operation that a controller starts is either completed by the next controller or has no effect.
+ * Why:     the controller keeps no essential state in memory. The desired state is in system keys, shard leaders report
+ *          the actual state, and the controller repeatedly sends commands for the difference. A command to move a shard
+ *          names the configuration that it was planned for, so a delayed one from an earlier controller is rejected.
+ *          Group ids are never allocated twice.
+ * Tested:  test/kv/placement.test.ts
  */
 export class Controller {
   readonly #o: ControllerPorts;
@@ -66,9 +67,9 @@ export class Controller {
   #state: 'idle' | 'loading' | 'ready' = 'idle';
   #busy = false;
   #lookedAt = Number.NEGATIVE_INFINITY;
-  /** The version of the atlas at the last look; -1: something was asked for since. */
+  /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
   #seen = -1;
-  /** What was planned for last, when, and whether all of it was so already. */
+  /** The inputs and time of the last plan, and whether it needed no commands. */
   #planned = { state: '', at: Number.NEGATIVE_INFINITY, isSo: false };
 
   constructor(ports: ControllerPorts) {
@@ -78,7 +79,10 @@ export class Controller {
     this.#moves = new Moves(this.#choices);
   }
 
-  /** Of each shard, unless it is pinned. A store that splits by itself loses no copies by that: each voter had one. */
+  /**
+   * The number of replicas for unpinned shards. If the first split was automatic, the default is at least the number of
+   * voters, so that the split does not reduce redundancy.
+   */
   get replicas(): number {
     const isByHand = this.#o.atlas.find(FIRST_SHARD)?.origin?.by === 'hand';
     return (
@@ -86,7 +90,7 @@ export class Controller {
     );
   }
 
-  /** The configuration of now, as far as this node knows. */
+  /** The current shard layout, as known to this node. */
   get now(): Configuration {
     const { shards } = this.#o.atlas;
     const infos = shards.map((facts, i) => this.#infoOf(facts, shards[i + 1]?.start ?? ''));
@@ -94,13 +98,13 @@ export class Controller {
   }
 
   /**
-   * Is done when it is so.
+   * Queues a request. `done` is called once the request has taken effect or has failed.
    *
-   * @param isWanted - false: whoever asked has gone
+   * @param isCallerWaiting - Returns false if the caller has gone, in which case the request is dropped.
    */
   ask(request: PlacementRequest, isWanted: () => boolean, done: Wish['done']): void {
     if (this.#wishes.length >= WISHES_MAX) {
-      done(new EraftError('ERAFT_OVERLOADED', `${WISHES_MAX} changes of shards wait already`));
+      done(new EraftError('ERAFT_OVERLOADED', `too many pending shard requests (limit ${WISHES_MAX}). Retry later`));
       return;
     }
     this.#wishes.push({ request, isWanted, done, id: 0 });
@@ -108,35 +112,38 @@ export class Controller {
     this.#o.wake();
   }
 
-  /** Who waits for something else of this shard would undo what is asked now. */
+  /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo it. */
   #overtake(by: Wish, shard: number): void {
     const isOvertaken = ({ request }: Wish): boolean =>
       'shard' in request && request.shard === shard && undoes(by.request, request);
     const overtaken = this.#wishes.slice(0, this.#wishes.indexOf(by)).filter(isOvertaken);
     this.#wishes = this.#wishes.filter((wish) => !overtaken.includes(wish));
-    const why = `a later request decides where shard ${shard} lives, or who leads it`;
+    const why = `superseded by a later request for the nodes or leader of shard ${shard}`;
     for (const { done } of overtaken) done(new EraftError('ERAFT_BAD_REQUEST', why));
   }
 
-  /** Does anybody wait for something? Then it is worth a look in each turn. */
+  /** Whether any request is pending. If so, `tick` should be called in every turn. */
   get isAsked(): boolean {
     return this.#wishes.length > 0;
   }
 
-  /** Another node leads: it is to be asked. */
+  /** Fails all pending requests. Called when another node becomes the leader, so that callers retry there. */
   failAll(error: () => EraftError): void {
     for (const { done } of this.#wishes.splice(0)) done(error());
   }
 
-  /** Does any shard live there, or is it going to? One that was never split has all nodes, and comes and goes with them. */
+  /**
+   * Returns whether a shard has a voter or learner on `node`, or true if that is unknown. Returns false before the
+   * first split, because the only shard then follows the node membership.
+   */
   isUsed(node: number): boolean {
-    if (!this.#o.leads()) return true; // not known yet
+    if (!this.#o.leads()) return true; // Only the leader can be sure.
     if (!this.#isSharded) return false;
     if (this.#state !== 'ready' || !this.#o.atlas.isWhole) return true;
     return this.#o.atlas.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
   }
 
-  /** Looks now and then; at once where somebody waits and there is news. */
+  /** Reconciles periodically, and immediately if a request is new or is pending while the shard map changes. */
   tick(now: number): void {
     if (!this.#o.leads()) {
       this.#state = 'idle';
@@ -150,7 +157,7 @@ export class Controller {
     this.#seen = version;
     this.#busy = true;
     this.#look(now)
-      .catch((error: unknown) => this.#o.logger.warn('shards cannot be placed now', { error }))
+      .catch((error: unknown) => this.#o.logger.warn('shard placement failed and will be retried', { error }))
       .finally(() => {
         this.#busy = false;
         if (this.isAsked) this.#o.wake();
@@ -168,7 +175,7 @@ export class Controller {
     if (!this.#isSharded || !this.#o.atlas.isWhole) return;
     await this.#endChoices();
     if (now - this.#planned.at < LOOK_MS) return;
-    // It is planned anew when something has changed; and now and then while something is missing, since orders may get lost.
+    // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
     const state = JSON.stringify([this.#o.atlas.version, this.#choices, this.replicas, this.#o.nodes()]);
     if (state === this.#planned.state && (this.#planned.isSo || now - this.#planned.at < AGAIN_MS)) return;
     this.#planned = { state, at: now, isSo: false };
@@ -185,7 +192,10 @@ export class Controller {
     this.#state = 'ready';
   }
 
-  /** Shards of which nobody has told since this node has started: none of their nodes may run. They live where they lived last. */
+  /**
+   * Seeds the shard map from the last recorded layout. This covers shards that have sent no descriptor since this node
+   * started, for example because all their nodes are down.
+   */
   #remember(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
       const unknown = { term: 0, index: 0, conf: 0, leader: 0, over: false, bytes: 0, system: false };
@@ -212,24 +222,30 @@ export class Controller {
       if (!EraftError.is(error)) throw error;
       outcome = error;
     }
-    if (outcome === null || !this.#wishes.includes(wish)) return; // it may have been answered meanwhile
+    if (outcome === null || !this.#wishes.includes(wish)) return; // The request may have been failed during the await.
     this.#wishes = this.#wishes.filter((other) => other !== wish);
     done(outcome);
   }
 
-  /** null: it is not so yet. @throws EraftError when it will never be */
+  /**
+   * Returns the response once the request has taken effect, and null while it is still in progress.
+   *
+   * @throws {@link EraftError} if the request cannot succeed.
+   */
   async #outcomeOf(wish: Wish): Promise<Configuration | null> {
     const { request } = wish;
     if (request.what !== 'shards' || request.at === undefined) {
       if (!(await this.#isGranted(wish))) return null;
-      if (request.what !== 'shards' && this.#isSharded) await this.#history.keep(this.now.shards); // the answer has its number
+      // Record the layout first, so that the response carries its number.
+      if (request.what !== 'shards' && this.#isSharded) await this.#history.keep(this.now.shards);
       return this.now;
     }
     const found = this.#isSharded ? await this.#history.read(request.at) : null;
     if (found !== null) return found;
-    throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} is not kept, or has never been`);
+    throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} does not exist or is no longer retained`);
   }
 
+  /** Performs the next step of a request. Returns true once the request has taken effect. */
   async #isGranted(wish: Wish): Promise<boolean> {
     const { request } = wish;
     if (request.what === 'shards') return true;
@@ -242,49 +258,56 @@ export class Controller {
       return true;
     }
     const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
-    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `there is no shard ${request.shard}`);
+    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
     if (request.what !== 'release') this.#demandPossible(request, shard);
     this.#overtake(wish, request.shard);
     if (request.what === 'move') return await this.#move(shard, request.nodes);
     if (request.what === 'lead') return await this.#lead(shard, request.node);
     await this.#choices.release(request.shard);
-    if (shard.learners.length > 0) this.#moves.forget(request.shard); // it may be on its way to a node that is dead
+    if (shard.learners.length > 0) this.#moves.forget(request.shard); // Abort the move, whose target node may be dead.
     return true;
   }
 
-  /** A node that was removed never comes back: its pins have ended. Nor can a node lead a shard that has left it. */
+  /**
+   * Removes pins that name a removed node, and leader preferences for a node that no longer has a replica of the shard.
+   */
   async #endChoices(): Promise<void> {
     const members = new Set(this.#o.nodes().map(({ id }) => id));
     await this.#choices.pins.end((_, nodes) => !nodes.every((id) => members.has(id)));
     await this.#choices.leaders.end((group, node) => !this.#o.atlas.holdersOf(group).includes(node));
   }
 
-  /** @throws EraftError when it names the wrong nodes */
+  /** @throws {@link EraftError} if the request names an unknown node, or a leader that has no replica of the shard. */
   #demandPossible(request: PlacementRequest & { readonly what: 'move' | 'lead' }, { group, nodes }: ShardFacts): void {
     const named = request.what === 'move' ? request.nodes : [request.node];
     const unknown = named.filter((id) => !this.#o.nodes().some((node) => node.id === id));
-    if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `there is no node ${unknown.join(', ')}`);
+    if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknown.join(', ')}`);
     this.#demandShards();
     if (request.what === 'move' || nodes.includes(request.node)) return;
-    const why = `its nodes are ${nodes.join(', ')}. Move it there first`;
+    const why = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
     throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${why}`);
   }
 
-  /** @throws EraftError when there is only one shard */
+  /** @throws {@link EraftError} if the key space has never been split. */
   #demandShards(): void {
     if (this.#isSharded) return;
-    const advice = 'It lives on the nodes that vote: eraft node voters, eraft node lead';
-    throw new EraftError('ERAFT_BAD_REQUEST', `the store is one shard, which was never split. ${advice}`);
+    const advice = 'Its replicas are on the voting nodes; use eraft node voters or eraft node lead instead';
+    throw new EraftError('ERAFT_BAD_REQUEST', `the store has only one shard, because it has never been split. ${advice}`);
   }
 
-  /** @throws EraftError why the shard is not to split by itself */
+  /**
+   * Advances a shard's request for an automatic split, and returns true once it is complete. A request without a key
+   * only checks that a split would be allowed.
+   *
+   * @throws {@link EraftError} if the shard must not be split automatically.
+   */
   async #relieve(wish: Wish, request: Outgrown): Promise<boolean> {
     const { atlas, conf, nodes, shardsOfNodeMax } = this.#o;
     const key = keyOfBase64(request.key);
     const shard = atlas.shardOf(key || keyOfBase64(request.start));
     if (shard === undefined) return false;
     if (key !== '' && shard.start === key) return true;
-    // One after the other, so that each is judged by what the others have made.
+    // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
     if (this.#wishes.find((other) => other.request.what === 'outgrown') !== wish) return false;
     const { shards } = atlas;
     const limits = splitLimitsOf(conf().splitLimits);
@@ -301,6 +324,10 @@ export class Controller {
     return key === '' || (await this.#split(wish, key, request));
   }
 
+  /**
+   * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
+   * leader. The first split of a cluster starts by moving all user keys out of the meta group.
+   */
   async #split(wish: Wish, key: string, cause?: Outgrown): Promise<boolean> {
     const { atlas, first, order, rows, shardsOfNodeMax } = this.#o;
     const why = (from: number) =>
@@ -329,7 +356,7 @@ export class Controller {
     return leader === node;
   }
 
-  /** Says what is missing between what should be and what is. @returns whether that is nothing */
+  /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
   #place(at: number): boolean {
     const orders = this.#moves.next(this.#o.nodes(), this.#o.atlas.shards, this.replicas, at);
     for (const word of orders) this.#o.order(word);
@@ -349,7 +376,7 @@ export class Controller {
   }
 }
 
-/** Of two requests about one shard. */
+/** Returns whether `later` conflicts with `earlier`. Both requests must concern the same shard. */
 function undoes(later: PlacementRequest, earlier: PlacementRequest): boolean {
   if (later.what === 'release') return earlier.what !== 'release';
   if (later.what === 'move') return earlier.what === 'move' && !areSameNodes(earlier.nodes, later.nodes);

@@ -1,19 +1,19 @@
 import { createHash } from 'node:crypto';
 import type { ShardFacts } from '../proto/group-words.js';
 
-/** So many shards cost one message each when one of them is known otherwise elsewhere: all, divided by this. */
+/** On a mismatch, anti-entropy resends every descriptor in the bucket, which is about 1/256 of all shards. */
 const PARTS = 256;
 const HASH_BYTES = 6;
 const MODULUS = 2 ** (8 * HASH_BYTES);
 
 /**
- * Sums that tell whether two nodes know the same of all shards: where they live, who leads them, and where they end. Each change of a shard
- * changes them; nothing else costs anything.
+ * Checksums over all shard descriptors, which anti-entropy compares between nodes. They cover each shard's end key,
+ * configuration and leader. Each is a sum of hashes, so it is updated incrementally when a descriptor changes.
  */
 export class Digest {
-  /** Of all shards. */
+  /** The sum over all shards. */
   total = 0;
-  /** Of those in each part. */
+  /** The sum over the shards in each bucket. */
   readonly parts: number[] = new Array<number>(PARTS).fill(0);
   readonly #hashes = new Map<number, number>();
 
@@ -21,7 +21,7 @@ export class Digest {
     return group % PARTS;
   }
 
-  /** Returns whether this differs from what was known of the shard. */
+  /** Updates the sums with a descriptor. Returns whether its hash changed. */
   note({ group, end, system, term, leader, over, conf }: ShardFacts): boolean {
     const text = JSON.stringify([group, end, system, term, leader, over, conf]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);

@@ -2,39 +2,43 @@ import type { Holder, Holders } from './holders.js';
 import type { Home } from './homes.js';
 import type { Pile } from './piles.js';
 
-/** What nodes should have equal numbers of, and can pass on to each other: replicas, or leaderships. */
+/** A resource that the planner spreads evenly over nodes: replicas or leaderships. */
 export interface Load {
   of(holder: Holder): number;
   pile(holder: Holder): Pile;
   mayPass(home: Home, from: Holder, to: Holder): boolean;
   pass(home: Home, from: Holder, to: Holder): void;
-  /** Begins a search. In one search, a node need be offered something only once. */
+  /** Starts a breadth-first search. Within one search, each destination node needs to be visited only once. */
   search(): Offer;
 }
 
-/** Offers what `from` has to all nodes that may have it, until one takes it. @returns whether one did */
+/** Calls `visit` for the possible moves from a node, until it returns true. Returns whether it did. */
 export type Offer = (from: Holder, take: Take) => boolean;
 export type Take = (home: Home, to: Holder) => boolean;
 
-/** One step of a chain. */
+/** One move in a chain of moves. */
 interface Hop {
   readonly home: Home;
   readonly from: Holder;
   readonly to: Holder;
 }
 
-/** How each node was reached, by index. undefined: not yet. null: there the search begins, or must not go. */
+/**
+ * The hop by which the search reached each node, by node index. Undefined if the node is unvisited, and null if it is
+ * the start of the search or is excluded from it.
+ */
 type Hops = (Hop | null | undefined)[];
 
-// Single chains are enough, in which each node passes something on to the next.
-// Claim:   counts become as even as machines, zones and pins allow.
-// Why:     any good set of nodes for a shard turns into any other one by exchanging node after node, and all sets in between are
-//          good, too. For counts that are made of such sets, this holds: if no chain leads from a node to one that has at least two
-//          less, then no other layout is more even (M-convex sets; Murota, Discrete Convex Analysis, 2003).
-// Rests:   chains are the shortest there are. In a longer one, two exchanges in one shard could be bad together. A chain that was
-//          used can be used again: this makes no other one shorter.
-// Checked: plan.test.ts, against all layouts of small clusters.
-/** Makes the counts of the fit nodes even, with few moves. */
+// Balancing uses chains of moves (augmenting paths), in which each node gives one unit to the next.
+// Claim:   the counts become as even as the machine, zone and pin constraints allow.
+// Why:     any valid node set of a shard can be turned into any other by replacing one node at a time, with every
+//          intermediate set also valid. The count vectors therefore form an M-convex set (Murota, Discrete Convex
+//          Analysis, 2003). In such a set, a layout is optimal if no chain leads from a node to one whose count is
+//          lower by at least two.
+// Assumes: each chain is a shortest one. A longer chain could contain two moves of one shard that are invalid together.
+//          Reusing a chain is safe, because it makes no other chain shorter.
+// Tested:  plan.test.ts, against all layouts of small clusters.
+/** Balances the resource over the healthy nodes with few moves. */
 export function evenOut({ all, fit }: Holders, load: Load): void {
   const groups = [fit];
   for (let group = groups.pop(); group !== undefined; group = groups.pop()) {
@@ -48,7 +52,10 @@ export function evenOut({ all, fit }: Holders, load: Load): void {
   }
 }
 
-/** @returns nodes that have more than the others and cannot give them anything. From then on, both are made even apart from each other. */
+/**
+ * Balances `subset` toward its mean. Returns the overloaded nodes that cannot move anything to the other nodes. The
+ * caller then balances the two parts separately.
+ */
 function evenWithin(group: readonly Holder[], load: Load, count: number): ReadonlySet<Holder> {
   let sum = 0;
   for (const holder of group) sum += load.of(holder);
@@ -58,11 +65,11 @@ function evenWithin(group: readonly Holder[], load: Load, count: number): Readon
 }
 
 /**
- * Nodes above `level` give to nodes below it, until none is below, or none above can give. Those that are one above it give last:
- * they may keep that one if the others have enough to give.
+ * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. Nodes at
+ * `level + 1` give last, so they keep their extra unit if the other nodes have enough surplus.
  *
- * @returns if some are still below: the nodes that cannot give, and all that they reach. These are at `level` or above, all others
- *   at `level` or below
+ * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, with all
+ *   nodes reachable from them. Those are at or above `level`, and all others are at or below it.
  */
 function fill(group: readonly Holder[], level: number, load: Load, count: number): ReadonlySet<Holder> {
   let missing = 0;
@@ -89,7 +96,10 @@ function fill(group: readonly Holder[], level: number, load: Load, count: number
   return missing > 0 ? stuck : new Set();
 }
 
-/** The nodes that `start` can give something to, directly or through others, the nearest first. Ends with the first one below `level`. */
+/**
+ * Returns the nodes that a chain of moves can reach from `start`, in breadth-first order. Stops at the first node below
+ * `level`.
+ */
 function reach(start: Holder, level: number, load: Load, hops: Hops): readonly Holder[] {
   const reached = [start];
   const offer = load.search();
@@ -112,7 +122,7 @@ function chainTo(last: Holder, hops: Hops): Hop[] {
   return chain;
 }
 
-/** Passes something along the chain, up to `wanted` times, while there is something to pass. @returns how often */
+/** Applies the chain up to `moveCount` times, while every hop has a shard to move. Returns the number of times. */
 function passAlong(first: readonly Hop[], wanted: number, load: Load): number {
   let chain = first;
   for (let passed = 1; ; passed++) {

@@ -5,21 +5,27 @@ import { digits, type Rows } from './rows.js';
 
 const CONFIGURATION = 'config/';
 const SHARD = 'shard/';
-/** Older configurations are forgotten. */
+/** The number of layouts that are retained. */
 const KEPT = 1_000;
-/** Shards in one write. What changes besides makes the next configuration. */
+/** The maximum number of changed shards in one write. Further changes go into the next layout. */
 const CHANGES_MAX = 2_000;
-/** Old rows of a shard that go when it changes. Each change adds one, so none stay behind. */
+/**
+ * The maximum number of obsolete versions that are deleted when a shard changes. A change adds only one, so they do not
+ * accumulate.
+ */
 const FORGOTTEN_MAX = 2;
 
-/** What is known of one shard. */
+/** The stored versions of one shard. */
 interface Versions {
-  /** The configurations that changed it, ascending: those that there are rows of. */
+  /** The numbers of the layouts in which a stored version was written, in ascending order. */
   readonly numbers: readonly number[];
   readonly latest: string;
 }
 
-/** The configurations that the cluster has had, by their numbers. Each shard has a row for each configuration that changed it. */
+/**
+ * The numbered history of the cluster's shard layouts, which users see as configurations. It is stored in system keys,
+ * with one key for each shard and each layout in which that shard changed.
+ */
 export class History {
   readonly #rows: Rows;
   readonly #logger: Pick<Logger, 'info'> | undefined;
@@ -31,12 +37,11 @@ export class History {
     this.#rows = rows;
   }
 
-  /** The latest configuration's. */
   get number(): number {
     return this.#number;
   }
 
-  /** Of the latest one, in no order. */
+  /** The shards of the latest layout, in no particular order. */
   get shards(): readonly ShardInfo[] {
     return [...this.#shards.values()].map(({ latest }) => JSON.parse(latest) as ShardInfo);
   }
@@ -50,7 +55,7 @@ export class History {
     }
   }
 
-  /** null: it is not kept, or has never been. */
+  /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
   async read(number: number): Promise<Configuration | null> {
     if (number < 1 || number > this.#number || number <= this.#number - KEPT) return null;
     const found = new Map<number, string>();
@@ -60,7 +65,7 @@ export class History {
     return { number, shards: shards.sort((a, b) => Buffer.compare(start(a), start(b))) };
   }
 
-  /** Keeps what is now, under the next number, if it differs from the latest. Who leads, and how large shards are, is no difference. */
+  /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
   async keep(shards: readonly ShardInfo[]): Promise<void> {
     const texts = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
     const changed = texts.filter(([shard, text]) => this.#shards.get(shard)?.latest !== text).slice(0, CHANGES_MAX);
@@ -71,7 +76,7 @@ export class History {
     const later = new Map<number, Versions>();
     for (const [shard, latest] of changed) {
       const numbers = [...this.#numbersOf(shard), number];
-      // The next row tells how it was in the oldest configuration that is kept.
+      // A version is obsolete if the next version already covers the oldest retained layout.
       const isForgotten = (_: number, i: number): boolean => (numbers[i + 1] ?? number + 1) <= number - KEPT + 1;
       const forgotten = numbers.filter(isForgotten).slice(0, FORGOTTEN_MAX);
       commands.push({ put: rowOf(shard, number), value: latest });
@@ -79,13 +84,13 @@ export class History {
       later.set(shard, { numbers: numbers.slice(forgotten.length), latest });
     }
     if (!(await this.#rows.write(commands, name))) {
-      await this.load(); // somebody else has led meanwhile
+      await this.load(); // Another controller has written this layout number.
       return;
     }
     this.#number = number;
     for (const { shard, nodes, learners, origin } of shards.filter((each) => later.has(each.shard))) {
-      const change = learners.length > 0 ? 'a shard is moving' : 'a shard has changed';
-      this.#logger?.info(this.#shards.has(shard) ? change : 'a split has made a shard', {
+      const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
+      this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
         configuration: number,
         shard,
         nodes,
@@ -100,7 +105,7 @@ export class History {
     return this.#shards.get(shard)?.numbers ?? [];
   }
 
-  /** All that is kept: of each shard, one after the other. */
+  /** Returns all stored versions, ordered by shard and then by layout number. */
   async #versions(): Promise<readonly (readonly [shard: number, number: number, text: string])[]> {
     const rows = [...(await this.#rows.scan(SHARD))];
     return rows.map(([key, text]) => {

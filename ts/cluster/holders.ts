@@ -1,9 +1,9 @@
 import type { PlanNode } from './plan-input.js';
 
-/** A node that stays, with what the plan has given it so far. */
+/** A node that remains in the cluster, with the counts that the plan has assigned to it so far. */
 export interface Holder {
   readonly id: number;
-  /** Its position in `Holders.all`. */
+  /** The node's position in `CandidateNodes.all`. */
   readonly index: number;
   readonly isFit: boolean;
   readonly mayLead: boolean;
@@ -13,15 +13,17 @@ export interface Holder {
   leaderships: number;
 }
 
-/** Weighs more than any number of replicas in one zone. */
+/** Sharing a machine outweighs sharing a zone with any number of replicas. */
 const SAME_MACHINE = 2 ** 20;
 
 /**
- * How close a replica on `holder` would be to the others of its shard. 0: it has a zone for itself. Infinite: the node holds one already.
+ * Returns the penalty for placing a replica on `candidate`, given the nodes of the shard's other replicas. It is zero
+ * if no other replica is in the same zone, and infinite if the node already has a replica.
  *
- * Replicas are counted, not only zones. So five replicas in three zones are 2 + 2 + 1, and any zone may fail; with 3 + 1 + 1 one may not.
+ * The penalty counts replicas, not only zones. Five replicas in three zones are therefore placed 2 + 2 + 1, which
+ * survives the loss of any zone, rather than 3 + 1 + 1, which does not.
  *
- * @param without - one of `others` that does not count
+ * @param excluded - A member of `others` to ignore.
  */
 export function crowding(holder: Holder, others: readonly Holder[], without: Holder | null = null): number {
   let sum = 0;
@@ -44,7 +46,10 @@ interface Place {
   readonly zone: number;
 }
 
-/** Machines and zones as numbers, since they are compared millions of times. A node without a label gets a number of its own. */
+/**
+ * Returns a function that maps a node's machine and zone to integers, because they are compared millions of times. An
+ * unlabeled node counts as a machine and zone of its own.
+ */
 function placesIn(nodes: readonly PlanNode[]): (node: PlanNode) => Place {
   const zoneOfMachine = new Map<string, string>();
   for (const { machine, zone } of nodes) {
@@ -63,15 +68,15 @@ function placesIn(nodes: readonly PlanNode[]): (node: PlanNode) => Place {
   };
 }
 
-/** The nodes that stay. */
+/** The nodes that a plan may use: all that are not leaving the cluster. */
 export class Holders {
-  /** Ascending by id: a plan does not depend on the order in which nodes are named. */
+  /** Sorted by id, so that a plan does not depend on the order of its input. */
   readonly all: readonly Holder[];
-  /** Those that may be given more. Ascending, too. */
+  /** The nodes that may receive more replicas, sorted by id. */
   readonly fit: readonly Holder[];
   readonly #byId: ReadonlyMap<number, Holder>;
   readonly #leastCrowding = new Map<number, number>();
-  #last = 0; // index of the node that was looked at last
+  #last = 0; // The round-robin position of `bestAddition`.
 
   constructor(nodes: readonly PlanNode[]) {
     const known = [...new Map(nodes.map((node) => [node.id, node])).values()].sort((a, b) => a.id - b.id);
@@ -85,7 +90,7 @@ export class Holders {
     this.#byId = new Map(this.all.map((holder) => [holder.id, holder]));
   }
 
-  /** Those of `ids` that stay, each once, ascending. */
+  /** Returns the candidate nodes among `ids`, deduplicated and sorted by id. */
   find(ids: readonly number[]): readonly Holder[] {
     const found: Holder[] = [];
     for (const id of ids) {
@@ -95,7 +100,7 @@ export class Holders {
     return found.sort((a, b) => a.id - b.id);
   }
 
-  /** Which node should join `others` in holding a shard: the least crowded. If there are many, each has its turn. */
+  /** Returns the node with the lowest colocation penalty relative to `others`. Ties are broken round-robin. */
   bestBeside(others: readonly Holder[], candidates = this.fit): Holder | undefined {
     let best: Holder | undefined;
     let least = Number.MAX_VALUE;
@@ -110,7 +115,7 @@ export class Holders {
     return best;
   }
 
-  /** The lowest `crowdingAmong` of any `count` nodes. */
+  /** Returns the lowest `totalColocationPenalty` of any set of `count` nodes. */
   leastCrowding(count: number): number {
     const known = this.#leastCrowding.get(count);
     if (known !== undefined) return known;

@@ -3,14 +3,14 @@ import type { PlanShard } from './plan-input.js';
 
 const NOBODY: readonly Holder[] = [];
 
-/** The nodes that are to hold one shard, and its leader, as far as the plan has got. */
+/** The planned nodes and leader of one shard. The planner refines it step by step. */
 export class Home {
   readonly shard: PlanShard;
-  /** The nodes that hold the shard now and stay. */
+  /** The nodes that have a replica now and are not leaving the cluster. */
   readonly before: readonly Holder[];
-  /** The nodes that it is pinned to, without those that are gone or unfit; else the one that is to lead it. They hold it in any case. */
+  /** The nodes that must have a replica: the usable nodes of the shard's pin, or else its preferred leader. */
   readonly pinned: readonly Holder[];
-  /** How many nodes are to hold it. */
+  /** The target number of replicas. */
   readonly size: number;
   #holders: readonly Holder[];
   #leader: Holder | null = null;
@@ -24,7 +24,8 @@ export class Home {
     this.pinned = named.filter((holder) => holder.isFit || this.before.includes(holder));
     const isPinned = this.pinned.length > 0 && this.pinned.length === new Set(shard.pinned).size;
     const able = all.fit.length + this.before.filter((holder) => !holder.isFit).length;
-    // A shard has as many replicas as its pin names. If one of those nodes is missing, it has as many as any other shard.
+    // A pin determines the number of replicas, unless one of its nodes is unusable. Then the replication factor
+    // applies.
     this.size = isPinned ? this.pinned.length : Math.min(able, Math.max(replicas, this.pinned.length, 1));
     const added = this.pinned.filter((holder) => !this.before.includes(holder));
     this.#holders = added.length === 0 ? this.before : [...this.before, ...added];
@@ -35,17 +36,17 @@ export class Home {
     return this.#holders;
   }
 
-  /** null: nobody leads now, so nobody can hand over. */
+  /** The planned leader. Null if the shard has no leader that could transfer leadership, or no eligible node. */
   get leader(): Holder | null {
     return this.#leader;
   }
 
-  /** The nodes that may become leader: they hold the shard now, keep it, and are fit. */
+  /** The nodes that may become leader: they have a replica now, keep it, and are able to lead. */
   get heirs(): readonly Holder[] {
     return this.#heirs;
   }
 
-  /** Finds as many nodes as there should be, as far apart as possible, with as few new ones as possible. */
+  /** Chooses `replicaCount` nodes that are spread as widely as possible, with as few new nodes as possible. */
   settle(all: Holders): void {
     while (this.#holders.length > this.size) this.exchange(this.#leavers()[0], undefined);
     while (this.#holders.length < this.size) this.exchange(undefined, all.bestBeside(this.#holders));
@@ -54,7 +55,7 @@ export class Home {
     }
   }
 
-  /** Makes the exchange that brings its nodes farthest apart. False: there is none that helps. */
+  /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
   #spread(all: Holders): boolean {
     let most = 0;
     let best: readonly [from: Holder, to: Holder] | null = null;
@@ -78,7 +79,10 @@ export class Home {
     if (to !== undefined) to.replicas += 1;
   }
 
-  /** Who may go, the most crowded one first. Of several: rather an unfit one, then one that does not lead, then the one with most replicas. */
+  /**
+   * Returns the unpinned nodes in order of preference for removal: by highest colocation penalty, then unhealthy nodes,
+   * then non-leaders, then by highest replica count.
+   */
   #leavers(): readonly Holder[] {
     const all = this.#holders;
     const leads = (holder: Holder): number => Number(holder.id === this.shard.leader);
@@ -93,7 +97,10 @@ export class Home {
       );
   }
 
-  /** Unless another one is wanted, the leader stays if its node keeps the shard. Else the heir with the fewest leaderships takes over. */
+  /**
+   * Chooses the preferred leader if it is eligible, else the current leader if its node keeps the shard, else the
+   * eligible node that leads the fewest shards.
+   */
   settleLeader(): void {
     if (this.shard.leader === 0) return;
     const kept =
@@ -115,7 +122,7 @@ export class Home {
     this.#leader = holder;
   }
 
-  /** Does the shard have to move? If no node can take it, it stays where it is. */
+  /** Whether the planned nodes differ from the current ones. False if the plan found no node for the shard. */
   get isElsewhere(): boolean {
     const { nodes } = this.shard;
     if (this.#holders === this.before && this.before.length === nodes.length) return false;
@@ -123,7 +130,10 @@ export class Home {
     return this.#holders.length > 0 && !(nodes.every(isHolder) && this.#holders.every(({ id }) => nodes.includes(id)));
   }
 
-  /** When to move it. 0: replicas are missing or have to leave. 1: they are too close, or not where they are pinned to. 2: the rest. */
+  /**
+   * The urgency of the move. 0: replicas are missing or must be removed. 1: replicas are poorly spread or violate a
+   * pin. 2: the move only improves balance.
+   */
   get stage(): 0 | 1 | 2 {
     if (this.before.length < Math.max(this.size, new Set(this.shard.nodes).size)) return 0;
     const isCrowded = crowdingAmong(this.before) > crowdingAmong(this.#holders);

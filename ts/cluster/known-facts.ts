@@ -1,13 +1,15 @@
 import type { ShardFacts } from '../proto/group-words.js';
 
 /**
- * What is known of a shard when both are true.
+ * Merges two descriptors of the same shard.
  *
- * Each part has an order of its own: who leads it knows best where it lives, leaders follow each other by terms, and a range only ever
- * shrinks. So it does not matter who tells what first, or twice: nodes that tell each other what they know end with the same.
+ * Each group of fields has its own order: the leader and members by term and then configuration index, the size by log
+ * index, and the end key only decreases. The merge is therefore commutative and idempotent, and nodes converge
+ * regardless of message order or duplicates.
  */
 export function joined(a: ShardFacts, b: ShardFacts): ShardFacts {
-  // An index of members is not the same everywhere: a snapshot brings them with its own.
+  // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
+  // configuration indexes are comparable only within one leader's term.
   const { nodes, learners, conf, term, leader, over } = isLater(b, a) ? b : a;
   const { index, bytes } = b.index > a.index ? b : a;
   const origin = a.origin ?? b.origin;
@@ -22,7 +24,7 @@ function isLater(a: ShardFacts, b: ShardFacts): boolean {
   return a.term === b.term ? a.conf > b.conf : a.term > b.term;
 }
 
-/** '' is behind all keys. */
+/** Returns the smaller of two end keys. '' means unbounded. */
 function firstOf(a: string, b: string): string {
   if (a === '' || b === '') return a || b;
   return a < b ? a : b;

@@ -3,12 +3,12 @@ import type { Holder } from './holders.js';
 import type { Home } from './homes.js';
 import { type Pile, Piles } from './piles.js';
 
-/** The lead of a shard may go to its heirs. */
+/** Leaderships as a resource for `balance`. A shard's leadership may move to any of its `leaderCandidates`. */
 export class Leaderships implements Load {
   readonly #piles = new Piles();
 
   constructor(homes: readonly Home[]) {
-    // The last ones are passed on first: those that get a new leader anyway.
+    // Candidates that are added last move first, so add shards whose leader changes anyway last.
     for (const changes of [false, true]) {
       for (const home of homes) {
         const { leader, shard } = home;

@@ -1,4 +1,4 @@
-// From a plan to orders: few shards move at a time, and a move that has begun is seen through.
+// Turns a plan into placement commands. Only a few shards move at a time, and a started move runs to completion.
 
 import type { GroupWord, ShardFacts } from '../proto/group-words.js';
 import { areSameNodes } from '../proto/placement.js';
@@ -6,9 +6,8 @@ import type { Choices } from './choices.js';
 import { planPlacement } from './plan.js';
 import type { PlanNode } from './plan-input.js';
 
-/** Shards that move at the same time. */
 const MOVES_MAX = 2;
-/** A move that takes longer, as one to a full disk does, holds up no others. */
+/** A move that takes longer than this, such as one to a full disk, no longer counts toward the concurrency limit. */
 const SLOW_MS = 600_000;
 
 interface Move {
@@ -18,7 +17,7 @@ interface Move {
 
 export class Moves {
   readonly #choices: Choices;
-  /** Shards on their way to these nodes: they go on, whatever would be better meanwhile. */
+  /** The moves in progress, by group. They continue even if a later plan would prefer other nodes. */
   readonly #moving = new Map<number, Move>();
 
   constructor(choices: Choices) {
@@ -33,7 +32,7 @@ export class Moves {
     this.#moving.clear();
   }
 
-  /** What the leaders of shards are to be told now. Nothing: all is as it should be. */
+  /** Returns the commands to send to shard leaders now. Empty if the placement matches the plan. */
   next(nodes: readonly PlanNode[], shards: readonly ShardFacts[], replicas: number, at: number): GroupWord[] {
     this.#end(nodes, shards);
     const asPlanned = shards.map(({ group, nodes: now, leader }) => {
@@ -44,7 +43,7 @@ export class Moves {
     this.#begin(placements, nodes, shards, at);
     const orders: GroupWord[] = [];
     for (const { group, conf, learners, nodes: now } of shards) {
-      // Learners that nobody has sent there are what is left of a move that was given up.
+      // Learners without an active move are left over from an aborted move. Target the current nodes to remove them.
       const to = this.#moving.get(group)?.to ?? (learners.length > 0 ? now : undefined);
       if (to !== undefined) orders.push({ what: 'place', group, nodes: to, conf });
     }
@@ -52,7 +51,7 @@ export class Moves {
     return orders;
   }
 
-  /** Those that have arrived, and those to a node that does not stay. */
+  /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
   #end(nodes: readonly PlanNode[], shards: readonly ShardFacts[]): void {
     for (const { group, nodes: now, learners } of shards) {
       if (learners.length === 0 && areSameNodes(now, this.#moving.get(group)?.to ?? [])) this.#moving.delete(group);
@@ -69,12 +68,13 @@ export class Moves {
   ): void {
     const isFit = (to: readonly number[]): boolean => nodes.every((node) => node.isFit || !to.includes(node.id));
     const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
-    const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group)); // others cannot move
+    // A shard without a leader cannot move.
+    const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
     const isInTime = (group: number, move: Move): boolean =>
       isLed.has(group) && at - move.since < SLOW_MS && isFit(move.to);
     for (const [group, to] of placements) {
       const inTime = [...this.#moving].filter(([other, move]) => isInTime(other, move));
-      const isKnown = areSameNodes(to, this.#moving.get(group)?.to ?? []); // it counts from when it began
+      const isKnown = areSameNodes(to, this.#moving.get(group)?.to ?? []); // An active move keeps its start time.
       if (!isKnown && (inTime.length < MOVES_MAX || isUnderWay.has(group))) this.#moving.set(group, { to, since: at });
     }
   }

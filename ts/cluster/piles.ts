@@ -1,12 +1,15 @@
 import type { Holder } from './holders.js';
 import type { Home } from './homes.js';
 
-/** The shards that one node can pass on, or whose lead it can. */
+/** The shards whose replica or leadership can be moved off one node. */
 export class Pile implements Iterable<Home> {
   readonly #homes: Home[] = [];
   #at = 0;
 
-  /** All of them, from the last to the first. Goes on where the last loop stopped: what nobody wanted there comes last here. */
+  /**
+   * Iterates backward over all shards, resuming where the previous iteration stopped. Shards that were just rejected
+   * are therefore tried last.
+   */
   *[Symbol.iterator](): Generator<Home> {
     for (let left = this.#homes.length; left > 0; left--) {
       this.#at = (this.#at === 0 ? this.#homes.length : this.#at) - 1;
@@ -24,7 +27,7 @@ export class Pile implements Iterable<Home> {
     this.#homes.push(home);
   }
 
-  /** Quick for the one at which a loop has stopped. */
+  /** Takes constant time for the shard at which the last iteration stopped. */
   remove(home: Home): void {
     const at = this.#homes[this.#at] === home ? this.#at : this.#homes.indexOf(home);
     const last = this.#homes.pop();
@@ -32,7 +35,6 @@ export class Pile implements Iterable<Home> {
   }
 }
 
-/** The pile of each node. */
 export class Piles {
   readonly #piles = new Map<Holder, Pile>();
 

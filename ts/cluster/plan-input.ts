@@ -1,29 +1,29 @@
-// Nodes and shards, as the planner sees them.
+// The planner's view of nodes and shards.
 
 export interface PlanNode {
   readonly id: number;
   /**
-   * Replicas of one shard keep to different machines while one is free, then to different zones. '' = not labelled: a
-   * machine (zone) of its own. A machine is in one zone.
+   * The replicas of a shard are spread over machines first, and then over zones. An unlabeled node ('') counts as a
+   * machine or zone of its own. Each machine is in exactly one zone.
    */
   readonly machine: string;
   readonly zone: string;
-  /** It may keep what it has. false: it is leaving, or gone for good: its replicas go elsewhere. */
+  /** False if the node is being removed or is permanently lost. Its replicas are then moved to other nodes. */
   readonly stays: boolean;
-  /** It may be given more. false: it is away, or its disk was full or slow lately. */
+  /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isFit: boolean;
-  /** It cannot reach some other node: it holds replicas like any other, but is not made a leader. */
+  /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
   readonly hasBrokenLink?: boolean;
 }
 
 export interface PlanShard {
   readonly group: number;
-  /** Nodes that hold a replica now. */
+  /** The nodes that currently have a replica. */
   readonly nodes: readonly number[];
-  /** 0: nobody leads now. */
+  /** The current leader's node, or zero if there is no leader. */
   readonly leader: number;
-  /** These nodes, whatever else would be better; null: anywhere. Others take the place of those that are gone or unfit. */
+  /** The nodes that must hold the shard, or null if any will do. Removed or unhealthy ones are substituted. */
   readonly pinned: readonly number[] | null;
-  /** This node leads whenever it holds the shard and is fit, however many others it leads. */
+  /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly wantedLeader?: number | undefined;
 }

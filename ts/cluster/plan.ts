@@ -1,13 +1,15 @@
-// ts/cluster: where the shards of a cluster live, and who leads them.
+// The placement planner: computes which shards should move to other nodes, and which should change leaders.
 //
-// In:   nodes and shards as they are now. Out: a plan: which shards should be on other nodes, and which should have another leader.
-// Not:  carrying the plan out. No messages, no clock, no chance: the same input gives the same plan, so a new planner can go on with it.
-// May import: ts/base, ts/proto.
+// The planner is a pure function of the current nodes and shards, without I/O, clock or randomness, so a new controller
+// arrives at the same plan as its predecessor. controller.ts and move-scheduler.ts carry the plan out. This directory
+// imports only from ts/base and ts/proto.
 //
-// planPlacement shows the steps in their order.
-//   holders.ts   the nodes that stay, and how close two of them are    replicas.ts     who may take whose replicas
-//   homes.ts     the nodes of one shard                                leaderships.ts  who may take whose leaderships
-//   even-out.ts  makes the counts of either even, with few moves       piles.ts        what a node can pass on
+// `planPlacement` shows the steps in order. They use:
+// - candidate-nodes.ts: the usable nodes, and the penalty for sharing a machine or zone.
+// - target-placement.ts: the planned nodes and leader of one shard.
+// - balance.ts: the algorithm that balances a resource with few moves.
+// - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
+// - move-candidates.ts: the shards that can be moved off each node.
 
 import { evenOut } from './even-out.js';
 import { Holders } from './holders.js';
@@ -17,31 +19,32 @@ import type { PlanNode, PlanShard } from './plan-input.js';
 import { Replicas } from './replicas.js';
 
 export interface Plan {
-  /** Of those shards that are to live elsewhere, all nodes that are to hold them; in the order in which they should move. */
+  /** The complete target node set of each shard that should move, with the most urgent move first. */
   readonly placements: ReadonlyMap<number, readonly number[]>;
-  /** Of those shards that another node is to lead, that node (one that holds it now and keeps it). */
+  /** The new leader of each shard whose leader should change. That node already has a replica and keeps it. */
   readonly leaders: ReadonlyMap<number, number>;
 }
 
 /**
- * Where shards should live, and who should lead them. Each shard gets `replicas` nodes, or as many as there are. They are as far
- * apart as possible; after that, nodes have as many replicas and leaderships as each other, with as few moves as possible.
+ * Plans the nodes and the leader of every shard. Each shard gets `replicationFactor` replicas, or one per node if there
+ * are fewer nodes. The first goal is to spread them over machines and zones. The second is to balance replica and
+ * leader counts with as few moves as possible.
  *
- * Only a node that holds a shard already can be made its leader. So when replicas have moved, the next plan may name new leaders.
- * The plan after that is empty.
+ * Only a node that already has a replica can become leader. After the replicas have moved, the next plan may therefore
+ * change leaders, and the plan after that is empty.
  */
 export function planPlacement(nodes: readonly PlanNode[], shards: readonly PlanShard[], replicas: number): Plan {
   const holders = new Holders(nodes);
   const homes = [...shards].sort((a, b) => a.group - b.group).map((shard) => new Home(shard, holders, replicas));
   for (const home of homes) home.settle(holders);
-  evenOut(holders, new Replicas(homes, holders, true)); // first what costs no further copy
+  evenOut(holders, new Replicas(homes, holders, true)); // First, only moves that copy no additional data.
   evenOut(holders, new Replicas(homes, holders, false));
   for (const home of homes) home.settleLeader();
   evenOut(holders, new Leaderships(homes));
   return { placements: placementsOf(homes), leaders: leadersOf(homes) };
 }
 
-/** Shards in danger move first: the fewer replicas are left, the sooner. */
+/** Orders the moves by priority, and then by fewest remaining replicas. */
 function placementsOf(homes: readonly Home[]): Plan['placements'] {
   const moving = homes.filter((home) => home.isElsewhere).map((home) => ({ home, stage: home.stage }));
   moving.sort((a, b) => a.stage - b.stage || a.home.before.length - b.home.before.length);

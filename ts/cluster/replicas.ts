@@ -3,14 +3,17 @@ import { crowding, type Holder, type Holders } from './holders.js';
 import type { Home } from './homes.js';
 import { type Pile, Piles } from './piles.js';
 
-/** A replica may go to a fit node where it is no closer to the others of its shard. */
+/** Replicas as a resource for `balance`. A replica may move to any healthy node with no higher colocation penalty. */
 export class Replicas implements Load {
   readonly #piles = new Piles();
-  /** The fit nodes by zone. */
+  /** Healthy nodes only. */
   readonly #zones = new Map<number, Holder[]>();
   readonly #isFree: boolean;
 
-  /** @param isFree - only exchanges that need no further copy: a new replica goes to another node, or an old one stays and another one moves */
+  /**
+   * @param noExtraCopies - Allows only changes that copy no more data than is already planned: redirecting a planned
+   *   new replica, or choosing a different existing replica to move.
+   */
   constructor(homes: readonly Home[], { fit }: Holders, isFree: boolean) {
     this.#isFree = isFree;
     for (const holder of fit) {
@@ -19,7 +22,7 @@ export class Replicas implements Load {
       else zone.push(holder);
     }
     const movable = isFree ? homes.filter((home) => home.holders !== home.before) : homes;
-    // The last ones are passed on first. Leaders are added before the others: if one moves, another node has to take over.
+    // Candidates that are added last move first. Add leaders first, because moving one requires a leadership transfer.
     for (const leads of [true, false]) {
       for (const home of movable) {
         for (const holder of home.holders) {
@@ -65,8 +68,8 @@ export class Replicas implements Load {
   }
 
   /**
-   * Offers it to the nodes in `unasked`, and leaves there those that may not have it. A zone with too many replicas of the shard is
-   * skipped as a whole: if there are as many zones as replicas, that is every zone but one.
+   * Visits the nodes in `unvisited` that can receive this replica, and removes them from that list. A zone that has too
+   * many replicas of the shard is skipped as a whole. With as many zones as replicas, that skips all zones but one.
    */
   #offerToZones(unasked: Holder[][], home: Home, from: Holder, take: Take): boolean {
     const most = crowding(from, home.holders, from);

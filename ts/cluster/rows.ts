@@ -1,16 +1,16 @@
 import type { SystemCommand } from '../proto/system-frames.js';
 
-/** Rows of text that are replicated to all nodes, apart from clients' keys. There are none before there are several shards. */
+/** Access to the meta group's system keys, which have text values. They exist only after the first split. */
 export interface Rows {
-  /** Those whose keys begin with `prefix`, ascending; or the last ones first. */
+  /** Returns the keys that start with `prefix` and their values, in ascending order unless `reverse` is set. */
   scan(prefix: string, limit?: number, reverse?: boolean): Promise<ReadonlyMap<string, string>>;
-  /** All of it or nothing. False: `absent` is there, and nothing was done. */
+  /** Applies the commands atomically. Returns false, and changes nothing, if `ifAbsentKey` exists. */
   write(commands: readonly SystemCommand[], absent?: string): Promise<boolean>;
-  /** Counts up: nobody is given the same number twice. */
+  /** Increments a counter and returns it. No value is returned twice. */
   next(counter: string): Promise<number>;
 }
 
-/** A number as part of a key: in the order of numbers. */
+/** Formats a number with a fixed width, so that keys which contain it sort numerically. */
 export function digits(number: number): string {
   return String(Math.max(0, number)).padStart(16, '0');
 }
