@@ -5,7 +5,9 @@ const INITIAL_BYTES = 256 * 1024;
 const KEPT_BYTES_MAX = 8 * 1024 * 1024;
 const PREFIX_BYTES = 16; // u32 length, u32 tag, u32 status, u32 zero
 
-/** Takes the answers of the storage's read threads, and gives each to who asked. */
+/**
+ * Collects responses from the storage engine's background threads, and passes each to the handler of its request tag.
+ */
 export class Answers {
   readonly #storage: Storage;
   readonly #tags: Tags;
@@ -16,6 +18,7 @@ export class Answers {
     this.#tags = tags;
   }
 
+  /** Dispatches all pending responses. The storage returns a negative size if the next one does not fit the buffer. */
   drain(): void {
     for (;;) {
       const written = this.#storage.answers(this.#slab, 0);

@@ -6,13 +6,13 @@ import { SnapshotTraffic } from './snapshots/traffic.js';
 import type { HostOptions } from './surroundings.js';
 import { Tide } from './tide.js';
 
-/** What the groups of a node do together, or count together: there is one disk and one network for all of them. */
+/** Timers, counters and limits that all replicas of a node share, because they use the same disk and network. */
 export interface Commons {
-  /** When the store is written. */
+  /** Triggers the deferred write of committed entries to the store. */
   readonly writeTide: Tide;
-  /** When followers hear the commit index. */
+  /** Sends the commit index to followers if no append has carried it. */
   readonly newsTide: Tide;
-  /** When those are told that no majority has needed. */
+  /** Sends entries to the followers that thrifty replication has deferred. */
   readonly spareTide: Tide;
   readonly convoy: Convoy;
   readonly laggards: Laggards;

@@ -3,7 +3,7 @@ import type { Logger } from '../base/logger.js';
 import type { Health } from '../raft/messages.js';
 import type { Group } from './group.js';
 
-/** After its disk was full or stalled, a replica lets others lead first for so long. */
+/** How long a replica keeps a lower election priority after its disk was full or stalled. */
 const DOUBT_MS = 600_000;
 
 export interface DiskHealthOptions {
@@ -13,20 +13,22 @@ export interface DiskHealthOptions {
 }
 
 const TOLD: Readonly<Record<'full' | 'stalled', string>> = {
-  full: 'the disk is full: another replica is to lead, if one has room',
-  stalled: 'the disk does not answer: this replica cannot be the leader until it does',
+  full: 'the disk is full; leadership moves to a node with free space, if there is one',
+  stalled: 'the disk is not responding; this node cannot lead until it recovers',
 };
 
-/** Full or stalled. Only ticks find out that this is over, and only heartbeats tell the leader: so no group rests meanwhile. */
+/**
+ * Returns whether the disk is full or stalled. A group does not quiesce in these states, because recovery is detected
+ * only by ticks and reported to the leader only in heartbeat responses.
+ */
 export function isUnfit(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';
 }
 
-/** Logs what a disk does once for a node, however many of its groups notice it. */
+/** Logs each change of disk health once per node, however many replicas detect it. */
 export class DiskNews {
   readonly #replica: number;
   readonly #logger: Logger;
-  /** By group. */
   readonly #unfit = new Map<number, 'full' | 'stalled'>();
 
   constructor(replica: number, logger: Logger) {
@@ -42,7 +44,7 @@ export class DiskNews {
 
   onFit(group: number): void {
     const wasLast = this.#unfit.delete(group) && this.#unfit.size === 0;
-    if (wasLast) this.#logger.info('the disk works again', { replica: this.#replica, health: 'well' });
+    if (wasLast) this.#logger.info('the disk has recovered', { replica: this.#replica, health: 'well' });
   }
 
   onGone(group: number): void {
@@ -50,7 +52,7 @@ export class DiskNews {
   }
 }
 
-/** Tells the core of a group what its disk allows: whoever leads with a bad one holds everybody up. */
+/** Reports disk health to a replica's Raft core, so that a leader with a bad disk does not block its group. */
 export class DiskHealth<W> {
   readonly #group: Group<W>;
   readonly #options: DiskHealthOptions;
@@ -66,12 +68,15 @@ export class DiskHealth<W> {
     return isUnfit(this.#health);
   }
 
-  /** Once per turn: a disk that fills up matters to the very next write. */
+  /** Called in each turn, because a full disk affects the very next write. */
   onProgress(diskFull: boolean): void {
     if (diskFull && !this.isUnfit) this.judge(this.#options.clock.now(), true);
   }
 
-  /** Once per tick. @param diskFull - the storage takes no new entries */
+  /**
+   * Recomputes the disk health. Called on each tick.
+   * @param diskFull - True if the storage accepts no new entries.
+   */
   judge(now: number, diskFull: boolean): void {
     const health = this.#now(now, diskFull);
     if (isUnfit(health)) this.#unfitAt = now;
@@ -85,9 +90,9 @@ export class DiskHealth<W> {
   }
 
   /**
-   * Stalled: a write has been waiting longer than an election takes. On a full disk that is so of whatever still waits for room,
-   * and hurts only when something is committed that cannot be applied here: else this replica can answer reads, and may be the
-   * last one that does.
+   * The disk counts as stalled if a write has been pending for longer than an election timeout. On a full disk, writes
+   * are expected to wait, so it counts as stalled only if a committed entry is not durable here and thus cannot be
+   * applied. Otherwise this replica can still serve reads, and may be the last one that can.
    */
   #now(now: number, diskFull: boolean): Health {
     const { node } = this.#group;

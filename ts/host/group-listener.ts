@@ -1,16 +1,18 @@
 import type { Gathered } from './log/proposals.js';
 
-/** What a group tells the service above it. None of these may throw. */
+/** Callbacks from a replica to the service that uses it. They must not throw. */
 export interface GroupListener<W> {
-  /** These waiters' batches are entry (index, term) of the log now: they may commit, here or under a later leader. */
+  /** The batches in `record` are now log entry (index, term). The entry may commit under this leader or a later one. */
   onProposed(index: number, term: number, record: Gathered<W>): void;
-  /** These will never be in any log. */
+  /** The batches in `record` were rejected and will never be in any log. */
   onNotProposed(record: Gathered<W>, why: 'not-leader' | 'uncommitted-limit'): void;
   onRead(context: number, index: number): void;
   onReadLost(context: number): void;
   wantsResults(from: number, to: number): boolean;
-  /** In each turn of the group, when the state machine has been given what is due. */
+  /** Called in each turn of the replica, after the entries that are due were passed to the state machine. */
   onApplied(): void;
-  /** What is proposed now still gets into the log of this leader. */
+  /**
+   * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
+   */
   beforeHandOver(): void;
 }

@@ -9,7 +9,7 @@ import type { ReplicaLimits } from './options.js';
 import type { Outbox } from './peers/outbox.js';
 import type { Tide } from './tide.js';
 
-/** What a group is run with. */
+/** The settings and dependencies of one replica's `RaftDriver`. */
 export interface GroupOptions extends ConfRecordsOptions {
   readonly id: number;
   readonly log: LogStore;
@@ -24,19 +24,19 @@ export interface GroupOptions extends ConfRecordsOptions {
   readonly limits: ReplicaLimits;
   readonly tickMs: number;
   readonly electionTicks: number;
-  /** false: this group may begin with nothing (`RaftConfig.needsState`). */
+  /** False if the replica may start from an empty state. See the option of the same name in `RaftConfig`. */
   readonly needsState: boolean;
   readonly heartbeatTicks: number;
   readonly jitter: () => number;
   readonly catchUpGroups: (follower: ReplicaId) => number;
-  /** Asks for a turn for this group. */
+  /** Adds the replica to the next turn, and requests that turn. */
   readonly wake: () => void;
-  /** Has the turn that is under way, or the next one, include it. */
+  /** Adds the replica to the current or next turn, without requesting one. */
   readonly join: () => void;
-  /** Asks for a turn that does not end its rest. */
+  /** Like `schedule`, but does not unquiesce the replica. */
   readonly visit: () => void;
-  /** The log no longer helps these followers. */
+  /** Called with the followers that cannot catch up from the log. */
   readonly onNeedSnapshot: (followers: readonly ReplicaId[]) => void;
-  /** State machine and log are to be replaced; `installed` is to be called then. */
+  /** Asks for the state machine and log to be replaced by a snapshot. The callee then calls `onSnapshotInstalled`. */
   readonly onInstall: (point: SnapshotPoint) => void;
 }

@@ -27,10 +27,10 @@ import { recoveredNode } from './recovered-node.js';
 import { Splits } from './shards/splits.js';
 import type { SnapshotInfo } from './snapshots/files.js';
 
-/** Commands of so many bytes make a record that is worth its write, whatever the disk does. */
+/** Once this many bytes of commands have accumulated, they are proposed without waiting for the WAL write in flight. */
 const GATHER_BYTES_MAX = 64 * 1024;
 
-/** One Raft group on this replica: turns what the core asks for into writes, messages and applied entries. */
+/** Drives the Raft core of one replica: turns each `Ready` into WAL writes, outgoing messages and applied entries. */
 export class Group<W> implements AppendSource {
   readonly id: number;
   readonly node: RaftNode;
@@ -44,13 +44,16 @@ export class Group<W> implements AppendSource {
   readonly #inbound: Inbound;
   readonly #writer: LogWriter;
   readonly #confs: ConfRecords;
-  /** Needs each entry as soon as it is committed, as do its likes on the other replicas. Told in each turn what is applied. */
+  /**
+   * Called in each turn with the applied index. Setting it makes the replica apply entries as soon as they commit. It
+   * also turns off thrifty replication, because the observers on the other replicas need the entries equally early.
+   */
   reader: ((applied: number) => void) | null = null;
   readonly #commitNews: CommitNews;
   #listener: GroupListener<W> | null = null;
   #isStopped = false;
   #holders = 0;
-  #blocked: Ready | null = null; // its write found the queue of the storage full
+  #blocked: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
 
   constructor(options: GroupOptions, recovery: GroupRecovery) {
     const { limits, membership } = options;
@@ -74,12 +77,12 @@ export class Group<W> implements AppendSource {
     return this.node.epoch;
   }
 
-  /** Of the last command in the log, committed or not. */
+  /** The revision of the last command in the log, committed or not. */
   get lastRevision(): number {
     return this.#records.end.nextRevision - 1;
   }
 
-  /** See `Records.raise`. */
+  /** See `LogTail.raiseRevision`. */
   raiseRevision(revision: number): void {
     this.#records.raise(revision);
   }
@@ -88,12 +91,12 @@ export class Group<W> implements AppendSource {
     return this.#records.time;
   }
 
-  /** A write waits for room in the storage; until then nothing goes on. */
+  /** True while the WAL's submission queue is full. The replica makes no progress until its write is accepted. */
   get isBlocked(): boolean {
     return this.#blocked !== null;
   }
 
-  /** As the log says. */
+  /** The members named in the log, including uncommitted configurations. */
   get circle(): Circle {
     return this.#confs.circle;
   }
@@ -102,23 +105,25 @@ export class Group<W> implements AppendSource {
     return this.#confs.level;
   }
 
-  /** Does this replica lead, and know all that was committed before? */
+  /**
+   * True if this replica is the leader and has applied its no-op entry, and thus everything committed in earlier terms.
+   */
   get isCurrent(): boolean {
     const { role, term } = this.node;
     return role === 'leader' && this.#own.blank.term === term && this.applier.applied >= this.#own.blank.index;
   }
 
-  /** What is wanted of its members. */
+  /** The queue of requested membership changes. */
   get changes(): Changes {
     return this.#options.changes;
   }
 
-  /** Of the record that names its members, as committed here. */
+  /** The log index of the latest committed configuration. */
   get confIndex(): number {
     return this.#options.membership.index;
   }
 
-  /** Who belongs to it, as committed here. */
+  /** The latest committed configuration. */
   get conf(): GroupConf {
     return this.#options.membership.conf;
   }
@@ -127,18 +132,21 @@ export class Group<W> implements AppendSource {
     this.#listener = listener;
   }
 
-  /** Asks for a turn. */
+  /** Requests a turn for this replica. */
   wake(): void {
     this.#options.wake();
   }
 
-  /** Commands were added to `proposals`: asks for a turn, unless they wait for one that comes by itself. */
+  /**
+   * Called after commands were added to `proposals`. Requests a turn, unless the commands are being delayed: the event
+   * that ends the delay causes a turn anyway.
+   */
   onCommands(): void {
     if (this.gathers) this.#options.join();
     else this.#options.wake();
   }
 
-  /** False: that replica cannot take over now. */
+  /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
   handOverTo(id: ReplicaId): boolean {
     if (this.node.mayHandOverTo(id)) this.#listener?.beforeHandOver();
     return this.node.handOverTo(id);
@@ -148,7 +156,10 @@ export class Group<W> implements AppendSource {
     return this.#holders > 0;
   }
 
-  /** Commands gather until what this returns is called, once; or until somebody else is to lead. */
+  /**
+   * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
+   * once), or when this replica loses or transfers leadership.
+   */
   hold(): () => void {
     this.#holders++;
     return () => {
@@ -157,35 +168,38 @@ export class Group<W> implements AppendSource {
     };
   }
 
-  /** Has what is evaluated written, in the turn that is under way: somebody waits for it. */
+  /**
+   * Applies the committed entries in the current turn instead of deferring the write, because a request waits for it.
+   */
   demandApply(): void {
     this.applier.demand();
     this.#options.join();
   }
 
-  /** Is all that the core has decided on this disk? */
+  /** True if the Raft core has no pending `Ready` and all of its writes are durable. */
   get isSettled(): boolean {
     return this.unconfirmed.isWritten && !this.node.hasReady();
   }
 
-  /** Is the storage at work for it? */
+  /** True while the storage engine has a WAL write or an apply in progress for this replica. */
   get awaitsStorage(): boolean {
     return !this.unconfirmed.isEmpty || this.applier.isAwaited;
   }
 
-  // ---- in
+  // ---- Input
 
   /**
-   * A message of a peer, ready to be stepped; null: it cannot be taken now, and Raft will send it again.
-   *
-   * @throws EraftError ERAFT_BAD_REQUEST when its records are not what it says, or no honest replica can say it
+   * Validates a peer's message and stages its records.
+   * @returns The message to pass to the Raft core, or null if it has to be dropped for now. Raft sends it again.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or no correct replica could have
+   *   sent it.
    */
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
     if (this.#blocked !== null && incoming.end > incoming.start) return null;
     const holds = incoming.message.type === 'append' && this.#holds(incoming.message);
     const message = this.#inbound.take(incoming, tail, this.#records.end, holds);
     const objection = this.node.objection(message);
-    if (objection !== '') throw malformed(`${message.type} of replica ${nodeOf(message.from)}: ${objection}`);
+    if (objection !== '') throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${objection}`);
     return message;
   }
 
@@ -193,7 +207,7 @@ export class Group<W> implements AppendSource {
     return index <= this.node.commit || this.node.termAt(index) === logTerm;
   }
 
-  /** Everything up to `ticket` is on disk. */
+  /** Reports that all WAL writes up to `walSeq` are durable, and sends the messages that waited for them. */
   durable(ticket: number): void {
     this.unconfirmed.confirm(ticket, ({ persist, messages }) => {
       if (persist !== null) this.node.onDurable(persist);
@@ -201,10 +215,11 @@ export class Group<W> implements AppendSource {
     });
   }
 
-  /** Proposes what was gathered in this turn. */
+  /** Proposes the accumulated commands, and then the next configuration change, if any. */
   propose(): void {
     if (this.#blocked !== null) return;
-    if (this.node.role === 'leader' && this.#own.blank.term !== this.node.term) this.work(); // the blank entry comes first
+    // the no-op entry must come first
+    if (this.node.role === 'leader' && this.#own.blank.term !== this.node.term) this.work();
     if (this.gathers) return;
     if (!this.proposals.isEmpty) this.#options.convoy.join(this);
     for (const record of this.proposals.drain()) {
@@ -221,32 +236,34 @@ export class Group<W> implements AppendSource {
     this.#own.proposeConf();
   }
 
-  // SAFETY: commands wait for those that come while our disk writes the records before them (`Convoy`). Another record would
-  // only stand in the queue of each disk; all of them together cost one record, one message and one write.
-  // Claim:   they wait no longer than that record needs to our disk or to a majority's, whichever is first; and for records of
-  //          other groups no longer than a tick.
-  // Why:     each of the two asks for a turn when it happens (onProgress, a frame), and each turn looks anew: so whoever
-  //          adds commands meanwhile need not ask for one. If neither happens, nothing could commit; and who no longer
-  //          leads refuses them, as what no log has.
-  // Rests:   a lone caller's record is committed before it has the answer, so its next command finds nothing to wait for.
-  // Checked: test/host/order.test.ts
+  // SAFETY: commands are delayed while earlier entries are being written (see `GroupCommit`). An entry proposed at once
+  // would only queue at each disk, whereas the accumulated commands share one entry, one message and one write.
+  // Claim:   commands wait only until the earlier entry is durable here or on a quorum, whichever is first. They wait
+  //          at most one tick for entries of other groups.
+  // Why:     both events request a turn (storage progress, or a peer's frame), and each turn checks this condition
+  //          again, so adding commands need not request one. If neither event occurs, nothing could commit anyway. A
+  //          replica that has lost leadership rejects the commands as not proposed.
+  // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
+  //          delayed.
+  // Tested:  test/host/order.test.ts
   get gathers(): boolean {
     const { role, successor } = this.node;
-    if (role !== 'leader' || successor !== 0) return false; // who takes over is called when it has them all
+    // A leadership transfer completes only when the transferee has every entry, so do not delay them.
+    if (role !== 'leader' || successor !== 0) return false;
     if (this.#holders > 0) return true;
-    if (this.applier.isBehind) return true; // until it is not: then a turn comes, too
+    if (this.applier.isBehind) return true; // a turn is requested when the applier catches up
     return (this.#options.convoy.isUnderWay || this.isUnderWay) && this.proposals.bytes < GATHER_BYTES_MAX;
   }
 
-  /** Its last record is neither on this disk nor with a majority, while it leads. */
+  /** True if this replica leads and its last entry is neither durable locally nor committed. */
   get isUnderWay(): boolean {
     const { role, lastIndex, commit, durableIndex } = this.node;
     return role === 'leader' && lastIndex > commit && lastIndex > durableIndex;
   }
 
-  // ---- out
+  // ---- Output
 
-  /** Does all that the core asks for, until it asks for nothing more. */
+  /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   work(): void {
     this.#options.outbox.add(this, this.#commitNews.takeDue());
     if (this.#blocked !== null && !this.#write(this.#blocked)) return;
@@ -264,7 +281,7 @@ export class Group<W> implements AppendSource {
     this.wake();
   };
 
-  /** State machine and log are those of a snapshot now. */
+  /** Resets the replica after a snapshot has replaced its state machine and log. */
   installed({ index, term, time, nextRevision }: SnapshotInfo): void {
     this.#records.restart({ index, term, time, nextRevision });
     this.splits.endsAt(index);
@@ -273,7 +290,7 @@ export class Group<W> implements AppendSource {
     this.node.onInstalled(index, confStateOf(this.#options.membership.conf));
   }
 
-  /** It has gone from this node, or the node has stopped. */
+  /** True if the replica was removed from this node, or the node has stopped. */
   get isStopped(): boolean {
     return this.#isStopped;
   }
@@ -284,7 +301,7 @@ export class Group<W> implements AppendSource {
     this.#commitNews.stop();
   }
 
-  /** The bytes of this turn are with the storage: room for the next. */
+  /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
   endTurn(): void {
     if (this.#blocked !== null) return;
     this.#records.stage.clear();
@@ -308,7 +325,10 @@ export class Group<W> implements AppendSource {
     this.node.onUnreachable(to);
   }
 
-  /** Writes what a Ready asks for, then sends. False: the storage takes no more for now, and the Ready waits. */
+  /**
+   * Submits the writes of a `Ready`, then handles its messages, committed entries, reads and snapshots. Returns false
+   * if the WAL's queue is full, in which case the `Ready` is kept for a later turn.
+   */
   #write(ready: Ready): boolean {
     if (!this.#writer.submit(ready)) {
       this.#blocked = ready;
@@ -324,7 +344,9 @@ export class Group<W> implements AppendSource {
     let bytes = 0;
     for (const entry of ready.append) bytes += entry.bytes;
     this.applier.allow(ready.applyUpTo, bytes);
-    // So that the new group has a majority when its first leader stands for election; and so that a leader can do all that it may soon.
+    // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
+    // needs its no-op entry applied to be fully functional; or a split has committed, and the child needs a quorum of
+    // replicas for its first election.
     const { applied } = this.applier;
     const isNewLeader =
       this.node.role === 'leader' && applied < this.#own.blank.index && this.#own.blank.index <= ready.applyUpTo;
@@ -341,11 +363,14 @@ export class Group<W> implements AppendSource {
     return true;
   }
 
-  /** Has the keys from `key` on live in a group of their own, of that number. @returns why that has to wait; '': it is in the log */
+  /**
+   * Proposes a split that moves the keys from `key` onward to the new group `id`.
+   * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
+   */
   split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'hand', limit: 0 }): string {
     const objection = this.#own.objectionToSplit();
-    if (objection !== '' || this.#blocked !== null) return objection || 'the disk is slow';
-    this.work(); // the blank entry comes first
+    if (objection !== '' || this.#blocked !== null) return objection || 'the WAL write queue is full';
+    this.work(); // the no-op entry must come first
     const refusal = this.#own.split(key, id, origin);
     if (refusal === '') this.wake();
     return refusal;

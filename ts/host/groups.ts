@@ -12,24 +12,27 @@ import { Residents } from './shards/residents.js';
 import { Rest } from './shards/rest.js';
 import type { HostService } from './surroundings.js';
 
-/** Groups that rest, whose log is looked at in one tick. */
+/** The number of quiescent replicas whose log is checked for compaction in one tick. */
 const TIDY_MAX = 16;
 
 export interface GroupsOptions<W> extends Shared<W> {
-  /** The group that all nodes belong to. */
+  /** This node's replica of the meta group. */
   readonly first: Hosted<W>;
-  /** The ids of all nodes. */
+  /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
-  /** Does this node take part in anything? */
+  /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly takesPart: () => boolean;
   readonly wake: () => void;
-  /** May the first group's replica here have forgotten something? */
+  /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
 }
 
-/** All groups of one node: which there are, which of them have something to do, and what nodes tell each other of them. */
+/**
+ * Holds all replicas of a node and decides which of them run in a turn. Also owns the components that work across
+ * groups, such as quiescence, replica lifecycle and descriptor broadcast.
+ */
 export class Groups<W> {
-  /** Those that have something to do in the next turn, or in this one. */
+  /** The replicas that run in the current or next turn. */
   readonly busy = new Set<Hosted<W>>();
   readonly atlas: Atlas;
   readonly words: Words;
@@ -41,11 +44,11 @@ export class Groups<W> {
   readonly residents: Residents<W>;
   readonly #o: GroupsOptions<W>;
   readonly #groups = new Map<number, Hosted<W>>();
-  /** Those that the storage is at work for. */
+  /** Replicas with a WAL write or an apply in progress. */
   readonly #awaiting = new Set<Hosted<W>>();
-  /** Those whose commands wait for more. */
+  /** Replicas whose commands are delayed by group commit. */
   readonly #gathering = new Set<Hosted<W>>();
-  /** Those that have not had their turn in this round of `#tidyResting`. */
+  /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
   #untidy: Hosted<W>[] = [];
   #recordsOfGone: RecordCounts = { committed: 0, applied: 0 };
   #births = 0;
@@ -83,7 +86,7 @@ export class Groups<W> {
     });
   }
 
-  /** Goes on with those that the data folder holds. */
+  /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
     this.residents.open();
   }
@@ -97,7 +100,7 @@ export class Groups<W> {
     return this.#groups.values();
   }
 
-  /** Of all groups that this process has had. */
+  /** The total over all replicas since the process started, including removed ones. */
   get records(): RecordCounts {
     return [...this.all].reduce(withRecordsOf, this.#recordsOfGone);
   }
@@ -106,31 +109,31 @@ export class Groups<W> {
     return this.#groups.get(group);
   }
 
-  /** It has something to do. */
+  /** Adds the replica to the next turn, and requests that turn. */
   touch(hosted: Hosted<W>): void {
     this.join(hosted);
     this.#o.wake();
   }
 
-  /** It has something to do in the turn that is under way, or in the next one, whenever that comes. */
+  /** Adds the replica to the current or next turn, without requesting one. Unquiesces it if it is a leader. */
   join(hosted: Hosted<W>): void {
     this.busy.add(hosted);
     this.rest.onWork(hosted);
   }
 
-  /** It gets a turn. If it rests, it goes on resting. */
+  /** Like `schedule`, but does not unquiesce the replica. */
   visit(hosted: Hosted<W>): void {
     this.busy.add(hosted);
     this.#o.wake();
   }
 
-  /** Something has happened that may concern any group. */
+  /** Schedules every replica, after an event that may affect any of them. */
   touchAll(): void {
     for (const hosted of this.#groups.values()) this.busy.add(hosted);
     this.#o.wake();
   }
 
-  /** Tells it to whoever leads the group, as far as is known. It may get lost. */
+  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
   order(word: GroupWord): void {
     const leader = this.atlas.find(word.group)?.leader ?? 0;
     if (leader === this.#o.id) this.orders.take(word);
@@ -138,7 +141,7 @@ export class Groups<W> {
     this.#o.wake();
   }
 
-  /** What the storage has done since the last turn. */
+  /** Schedules and notifies the replicas that the storage engine's progress since the last turn affects. */
   onProgress(progress: Progress): void {
     for (const hosted of this.#awaiting) if (hosted.isConcerned(progress)) this.busy.add(hosted);
     for (const hosted of this.busy) hosted.onProgress(progress);
@@ -146,7 +149,7 @@ export class Groups<W> {
     this.#births = progress.births;
   }
 
-  /** Once the convoy has arrived, the commands that have waited for it take part in the turn. */
+  /** Adds the replicas with delayed commands to this turn, if the group commit that they waited for has finished. */
   endGathering(): void {
     const { convoy } = this.#o;
     convoy.look();
@@ -155,13 +158,15 @@ export class Groups<W> {
     this.#gathering.clear();
   }
 
-  /** Does any of this turn wait for its disk, or for a majority? */
+  /** True if any replica of this turn waits for the disk or for a quorum. */
   get awaitAnswer(): boolean {
     for (const { group } of this.busy) if (!group.unconfirmed.isEmpty || group.node.awaitsQuorum) return true;
     return false;
   }
 
-  /** Those with nothing left to do cost nothing in the next turn. */
+  /**
+   * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
+   */
   endTurn(): void {
     for (const hosted of this.busy) {
       const { group } = hosted;
@@ -174,7 +179,10 @@ export class Groups<W> {
     this.busy.clear();
   }
 
-  /** @param isAdmitted - may this node stand for election? */
+  /**
+   * Ticks the active replicas and runs the periodic cross-group tasks.
+   * @param isAdmitted - False if this node is not admitted to the cluster. Its Raft cores then do not tick.
+   */
   tick(now: number, afterPause: boolean, progress: Progress, isAdmitted: boolean): void {
     const { awake } = this.rest;
     this.rest.look(now, (hosted) => hosted !== this.#o.first);
@@ -190,7 +198,10 @@ export class Groups<W> {
     this.reach.look(now);
   }
 
-  /** See `Host.compact`. One shard that fails keeps no other from it. */
+  /**
+   * See `MultiRaft.compact`. If one shard fails, the others are still compacted and the first error is thrown at the
+   * end.
+   */
   async compact(): ReturnType<Hosted<W>['compact']> {
     const made = await this.#o.first.compact();
     let { bytes } = made;
@@ -237,7 +248,8 @@ export class Groups<W> {
     const groups = this.#groups;
     const newborn = {
       get isSettled() {
-        return node.commit > index || groups.get(group.id) !== hosted; // members have changed, so it had committed
+        // A replica is removed only by a membership change, so a removed child has also committed an entry.
+        return node.commit > index || groups.get(group.id) !== hosted;
       },
     };
     groups.get(conf.parent)?.group.splits.born(newborn);

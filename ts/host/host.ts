@@ -1,17 +1,21 @@
-// ts/host: what joins the pure core, the log and state machine, and the network. The only room that has turns and timers.
+// The multi-Raft layer runs all replicas of a node. It connects their Raft cores to the WAL, the state machine, the
+// network and timers. It does not interpret commands or know about clients and sessions (ts/kv), and it leaves all
+// protocol decisions to the Raft core (ts/raft).
 //
-// In:   frames of peers (NetworkHost), progress of the storage, proposals and reads of the service above (HostService).
-// Out:  records to the log, frames to peers, entries to the state machine; then what became of proposals and reads.
-// Not:  what a command means, clients, sessions (ts/kv). What Raft says (ts/raft): the host does as a Ready tells it.
+// Input: frames from peers, storage progress, and proposals and reads from the service above (`MultiRaftService`).
+// Output: records to the WAL, frames to peers, committed entries to the state machine, and callbacks to the service.
 // May import: ts/cluster, ts/raft, ts/base, ts/proto, ts/storage, ts/transport.
 //
-// host.ts is the event loop of one node: turns, ticks, failure. surroundings.ts says what it needs, and what it runs.
-//   groups.ts   all groups of this node, and which have something to do       log/        records: made, written, applied, cut
-//   hosted.ts   one group, with all that a host does for it                   peers/      messages in and out; who is there
-//   group.ts    its Ready to writes, messages and applied entries             members/    who may take part; changes; repair
-//   pulse.ts    ticks, and what a pause means                                 snapshots/  made, sent, received, installed
-//   vigil.ts    polling between turns                                         shards/     groups that come, rest and go
-// Start at Host.#turn: that is the order in which everything happens.
+// - ts/host/host.ts: the node's event loop, with turns, ticks and failure handling
+// - ts/host/groups.ts: all replicas of the node, and which of them run in a turn
+// - ts/host/hosted.ts and ts/host/group.ts: one replica, and the handling of its `Ready`
+// - ts/host/log: building, writing, applying and compacting log entries
+// - ts/host/peers: incoming and outgoing messages, and the state of peers
+// - ts/host/members: node admission, membership changes and log repair
+// - ts/host/snapshots: creating, sending, receiving and installing snapshots
+// - ts/host/shards: replica lifecycle, splits, quiescence and shard descriptors
+//
+// Start reading at `MultiRaft.#turn`, which shows the order of all steps.
 import { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import type { Atlas } from '../cluster/atlas.js';
@@ -50,7 +54,7 @@ export class Host<W> {
   readonly #outbox: Outbox;
   readonly #pulse: Pulse;
   readonly #shared: Shared<W>;
-  /** The first group: all nodes belong to it. */
+  /** This node's replica of the meta group, of which every node is a member. */
   readonly #first: Hosted<W>;
   readonly #groups: Groups<W>;
   #service: HostService<W> | null = null;
@@ -64,7 +68,7 @@ export class Host<W> {
     this.#options = options;
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#pulse = new Pulse(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
-      if (afterPause) options.logger.warn('this process was paused', { replica: id });
+      if (afterPause) options.logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', { replica: id });
       this.#tick(now, afterPause);
     });
     this.#outbox = new Outbox(options.network, storage.log, this.tags);
@@ -77,7 +81,7 @@ export class Host<W> {
         onStanding: () => this.#onStanding(),
         onDoubt: () => this.#groups.residents.doubt(),
         term: () => this.group.node.term,
-        // Only a leader gives others its log: what it holds besides is not in force for anybody else.
+        // Only a leader sends its log to peers, so only a leader enforces a level that is not committed yet.
         level: () => (this.group.node.role === 'leader' ? this.group.level : this.membership.conf.level),
         circle: () => this.group.circle,
         leads: () => this.group.node.role === 'leader',
@@ -117,7 +121,10 @@ export class Host<W> {
     this.#groups.open();
   }
 
-  /** Takes part from now on. @throws EraftError when the network cannot be started */
+  /**
+   * Connects to the peers and starts ticking.
+   * @throws EraftError if the network cannot be started.
+   */
   async start(service: HostService<W>): Promise<void> {
     this.#service = service;
     this.#groups.listen(service);
@@ -129,37 +136,36 @@ export class Host<W> {
     groups.touch(first);
     if (this.membership.ids.length > 1) return;
     for (const hosted of groups.all) {
-      hosted.group.node.campaign(); // nobody to wait for
+      hosted.group.node.campaign(); // a single node need not wait for an election timeout
       groups.touch(hosted);
     }
   }
 
-  /** The first group: who belongs to it belongs to the cluster. */
+  /** The local replica of the meta group. That group's members are the nodes of the cluster. */
   get group(): Group<W> {
     return this.#first.group;
   }
 
-  /** undefined: it has no replica here. */
+  /** Returns the local replica of `group`, or undefined if this node has none. */
   find(group: number): Group<W> | undefined {
     return this.#groups.find(group)?.group;
   }
 
-  /** The snapshots of a group that has a replica here. */
+  /** Returns the snapshot manager of the local replica of `group`, or undefined if this node has none. */
   snapshotsOf(group: number): Snapshots | undefined {
     return this.#groups.find(group)?.snapshots;
   }
 
-  /** All that have a replica here. */
+  /** All replicas on this node. */
   get groups(): readonly Group<W>[] {
     return [...this.#groups.all].map(({ group }) => group);
   }
 
-  /** The shards of the cluster. */
   get atlas(): Atlas {
     return this.#groups.atlas;
   }
 
-  /** Groups that have nothing to do. */
+  /** The number of quiescent replicas. */
   get resting(): number {
     return this.#groups.rest.count;
   }
@@ -172,7 +178,9 @@ export class Host<W> {
     return this.#groups.records;
   }
 
-  /** The `problem`; else how far a snapshot of a shard is. */
+  /**
+   * A note for the node's status: the `problem` if there is one, or else the progress of an incoming shard snapshot.
+   */
   get remark(): string {
     return this.problem || ([...this.#groups.rest.awake].find(({ remark }) => remark !== '')?.remark ?? '');
   }
@@ -189,7 +197,7 @@ export class Host<W> {
     return this.#admission.membership;
   }
 
-  /** What this replica is to its cluster, as far as it can tell. */
+  /** This node's membership state, according to its own information. */
   get standing(): Standing {
     return this.#admission.standing;
   }
@@ -198,17 +206,17 @@ export class Host<W> {
     return this.#admission.book.awayFor(id);
   }
 
-  /** Where a node stands, as its operator has said. */
+  /** Returns the labels, such as the zone, with which a node was configured. */
   labelsOf(node: number): Labels {
     return node === this.#options.id ? this.#options.labels : this.#admission.book.factsOf(node).labels;
   }
 
-  /** Where clients reach a node; '': nowhere, as far as is known. */
+  /** Returns the address at which a node serves clients, or an empty string if none is known. */
   clientAddressOf(node: number): string {
     return (node === this.#options.id ? this.#admission : this.#admission.book.factsOf(node)).clientAddress;
   }
 
-  /** Clients reach this node there from now on. */
+  /** Sets the address at which this node serves clients, and announces it to the peers. */
   advertise(address: string): void {
     this.#admission.clientAddress = address;
     if (!this.#stopped) this.#options.network.announce();
@@ -218,7 +226,7 @@ export class Host<W> {
     return this.#admission.book.peers;
   }
 
-  /** Why this replica does not take part, or what else its operator should know; '' = nothing. */
+  /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
     return this.#admission.remark || this.#groups.residents.problem || this.#first.remark;
@@ -228,7 +236,7 @@ export class Host<W> {
     return this.#admission.repair.phase !== 'whole';
   }
 
-  /** It does nothing any more. */
+  /** True after `stop` or `fail`. */
   get isStopped(): boolean {
     return this.#stopped;
   }
@@ -241,7 +249,7 @@ export class Host<W> {
     return this.#progress;
   }
 
-  /** Asks for a turn, at the end of what arrives now. */
+  /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
   wake(): void {
     if (this.#turnAsked || this.#stopped) return;
     this.#turnAsked = true;
@@ -249,12 +257,12 @@ export class Host<W> {
     this.#options.clock.endOfTurn(() => this.#turn());
   }
 
-  /** Tells it to whoever leads the group, as far as is known. It may get lost. */
+  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
   order(word: GroupWord): void {
     this.#groups.order(word);
   }
 
-  /** Something was given to the network outside of a turn. */
+  /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
   sent(): void {
     this.#sent = true;
     this.wake();
@@ -267,32 +275,34 @@ export class Host<W> {
     for (const tide of [this.#shared.writeTide, this.#shared.newsTide, this.#shared.spareTide]) tide.stop();
   }
 
-  /** Latches: from now on this replica answers nothing, says nothing and writes nothing. The process lives on. */
+  /**
+   * Stops the node permanently after a fatal error: it no longer responds, sends or writes. The process keeps running.
+   */
   fail(cause: unknown): void {
     if (this.failure !== null || this.#stopped) return;
     const why = this.#options.storage.failure() ?? cause;
     const text = why instanceof Error ? why.message : String(why);
-    const error = new EraftError('ERAFT_FAILED', `replica ${this.#options.id} has failed and has stopped: ${text}`, {
+    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.id} has failed and stopped: ${text}`, {
       cause: why,
       outcome: 'unknown',
     });
     this.failure = error;
     this.stop();
-    this.#options.logger.error('the replica has failed', { error: why });
+    this.#options.logger.error('the node has failed', { error: why });
     this.#service?.onFailed(error);
     void this.#options.network.close();
   }
 
   /**
-   * Has a snapshot of each group made, and the log cut but for its newest part. Tells of that of the first group, with the bytes of all.
-   *
-   * @throws EraftError (rejects) what was in the way
+   * Creates a snapshot of each replica and compacts its log, except for the newest entries.
+   * @returns The meta group's snapshot, with `bytes` set to the total size of all snapshots.
+   * @throws EraftError (as a rejection) if a snapshot cannot be created.
    */
   compact(): ReturnType<Hosted<W>['compact']> {
     return this.#groups.compact();
   }
 
-  // ---- one turn
+  // ---- One turn
 
   #turn(): void {
     this.#turnAsked = false;
@@ -312,17 +322,17 @@ export class Host<W> {
     }
   }
 
-  /** What the storage has done since the last turn. */
+  /** Processes what the storage engine has completed since the last turn. */
   #poll(): void {
     const { storage } = this.#options;
     this.#progress = storage.poll();
-    if (this.#progress.failed !== 0) throw storage.failure() ?? new Error('the storage has failed');
+    if (this.#progress.failed !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
     this.#groups.onProgress(this.#progress);
     this.#admission.saved(this.#progress.durable);
     if (this.#progress.answersBytes > 0) this.answers.drain();
   }
 
-  /** Ready, apply, answers; and again, as long as one of them leads to more. */
+  /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
   #work(): void {
     const { busy } = this.#groups;
     for (;;) {
@@ -337,17 +347,20 @@ export class Host<W> {
     const isSettled = this.group.isSettled && (phase !== 'noting' || this.#groups.residents.bury());
     if (this.#admission.goOnWithRepair(this.group.node, isSettled)) this.#groups.touch(this.#first);
     for (const hosted of busy) if (hosted.tellRole()) this.#service?.onRole(hosted.group);
-    if (this.#groups.census.look(busy)) this.wake(); // somebody may wait for that
+    if (this.#groups.census.look(busy)) this.wake(); // a request may be waiting for the new descriptor
     this.#handOut();
   }
 
-  /** @param more - something was handed to the storage */
+  /** @param submittedWork - True if the service has just submitted something to the storage engine. */
   #goesOn(more: boolean): boolean {
     for (const hosted of this.#groups.busy) if (hosted.isReady || (more && !hosted.group.isBlocked)) return true;
     return false;
   }
 
-  /** To the peers first, then to the disk: they need the longest, and the thread that writes may take this processor. */
+  /**
+   * Flushes to the network first and then to the disk. Replication takes longer than the local write, and the woken
+   * writer thread may take this thread's CPU.
+   */
   #handOut(): void {
     const hasWords = this.#groups.words.flush();
     if (this.#outbox.flush() || hasWords || this.#sent) this.#options.network.flush();

@@ -18,34 +18,34 @@ import { Snapshots } from './snapshots/snapshots.js';
 import type { HostOptions } from './surroundings.js';
 import type { Tags } from './tags.js';
 
-/** What a host gives each of its groups. */
+/** The node-wide dependencies that each replica receives. */
 export interface Shared<W> extends HostOptions, Commons {
   readonly tags: Tags;
   readonly outbox: Outbox;
   readonly buffers: Buffers;
-  /** The highest feature level that another node understands; 0: it is away. */
+  /** Returns the highest feature level that a peer supports, or zero if the peer is disconnected. */
   readonly levelMaxOf: (node: number) => number;
-  /** This group has something to do. */
+  /** Adds the replica to the next turn, and requests that turn. */
   readonly touch: (hosted: Hosted<W>) => void;
-  /** It takes part in the turn that is under way, or in the next one, whenever that comes. */
+  /** Adds the replica to the current or next turn, without requesting one. */
   readonly join: (hosted: Hosted<W>) => void;
-  /** It gets a turn, but for nothing that would end its rest. */
+  /** Like `schedule`, but does not unquiesce the replica. */
   readonly visit: (hosted: Hosted<W>) => void;
-  /** Something was given to the network outside of a turn. */
+  /** Must be called after a frame was queued outside a turn. */
   readonly sent: () => void;
   readonly fail: (error: unknown) => void;
 }
 
-/** A group as it is when its host begins with it. */
+/** The initial state of a replica, and the hooks that persist its membership. */
 export interface Beginning {
   readonly id: number;
   readonly recovery: GroupRecovery;
   readonly membership: Members;
-  /** The membership has changed, which corrected the uids of these replicas. */
+  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
   readonly onConf: (corrected: readonly ReplicaId[]) => void;
-  /** What to note of the members with a snapshot whose membership is `conf`. */
+  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
   readonly noting: (conf: Uint8Array) => Uint8Array;
-  /** The disk holds these bytes of `noting`, as of `index`. */
+  /** Called when the result of `confForSnapshot` is durable, as the configuration at `index`. */
   readonly onNoted: (index: number, conf: Uint8Array) => void;
 }
 
@@ -56,12 +56,12 @@ export interface RecordCounts {
 
 const NOTHING_KEPT = { keepsLogFrom: Number.POSITIVE_INFINITY, logTimes: 1 } as const;
 
-/** One group on this node: its Raft, and what a host does for it besides. */
+/** One Raft group's replica on this node: its `RaftDriver`, plus snapshots, log compaction and disk health. */
 export class Hosted<W> {
   readonly group: Group<W>;
   readonly changes = new Changes();
   readonly #makeSnapshots: () => Snapshots;
-  /** null: there was nothing to do about any, as in most groups. */
+  /** Created on first use, because most replicas never handle a snapshot. */
   #snapshots: Snapshots | null = null;
   readonly #shared: Shared<W>;
   readonly #cutter: LogCutter<W>;
@@ -81,7 +81,8 @@ export class Hosted<W> {
     const files = shared.snapshotFiles(id, shared.tags);
     this.group = new Group<W>(
       {
-        // No spread: V8 would give the options of each group a shape of their own, and look up every field by its name.
+        // No spread syntax here: V8 would give each replica's options their own hidden class, which makes field access
+        // slow.
         id,
         membership,
         onConf,
@@ -146,31 +147,31 @@ export class Hosted<W> {
     this.#listener = listener;
   }
 
-  /** Why nobody can be in this term; null: somebody can. */
+  /** Returns an error message if no correct replica can have reached `term`, or null if the term is plausible. */
   objectionToTerm(term: number): string | null {
     if (this.#terms.admits(term)) return null;
-    return `term ${term}, when this replica is in ${this.group.node.term}: no cluster has had so many elections`;
+    return `implausible term ${term}: this replica is in term ${this.group.node.term}, and so many elections cannot have happened`;
   }
 
-  /** Has the storage done anything that it waits for? */
+  /** Returns whether the storage engine has completed anything that this replica waits for. */
   isConcerned({ durable, applyRuns }: Progress): boolean {
     const { isBlocked, unconfirmed, applier } = this.group;
     return isBlocked || unconfirmed.waitsFor(durable) || applier.hasNews(applyRuns);
   }
 
-  /** What the storage has done meanwhile. */
+  /** Processes the WAL writes and applies that have completed since the last turn. */
   onProgress({ durable, diskFull, applyRuns }: Progress): void {
     this.group.durable(durable);
     this.#health.onProgress(diskFull);
     if (this.group.applier.progress(applyRuns)) this.group.node.onApplied(this.group.applier.applied);
   }
 
-  /** Goes on with its snapshots: once per turn. */
+  /** Advances snapshot transfers and installation. Called once per turn. */
   advance(): void {
     this.#snapshots?.advance();
   }
 
-  /** Hands committed entries to the state machine. */
+  /** Passes committed entries to the state machine. */
   apply(): void {
     const { applier, node } = this.group;
     if (applier.run(this.#wantsResults)) node.onApplied(applier.applied);
@@ -178,12 +179,12 @@ export class Hosted<W> {
     this.group.reader?.(applier.applied);
   }
 
-  /** See `isUnfit` in disk-health.ts. */
+  /** True if the disk is full or stalled. */
   get isUnfit(): boolean {
     return this.#health.isUnfit;
   }
 
-  /** Since it has come to this process. */
+  /** The numbers of entries committed and applied since this replica was started. */
   get records(): RecordCounts {
     const { node, applier } = this.group;
     return {
@@ -192,13 +193,13 @@ export class Hosted<W> {
     };
   }
 
-  /** How far a snapshot is that it gets, for the operator; '': it gets none. */
+  /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
   get remark(): string {
     const remark = this.#snapshots?.receiver.remark ?? '';
     return remark === '' || this.group.id === this.#shared.group ? remark : `shard ${this.group.id}: ${remark}`;
   }
 
-  /** Is all that its log holds committed, applied and on this disk, with nothing on its way? */
+  /** True if the whole log is committed, durable and applied, no work is pending, and the disk is healthy. */
   get holdsAll(): boolean {
     const { node, applier, unconfirmed, proposals } = this.group;
     const { lastIndex, commit, durableIndex } = node;
@@ -206,7 +207,7 @@ export class Hosted<W> {
     return isDone && unconfirmed.isEmpty && proposals.isEmpty && !node.hasReady() && !this.isUnfit;
   }
 
-  /** Does this replica lead a group that has nothing to do, and whose members that can be reached have all of its log? */
+  /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
   get isCalm(): boolean {
     const { node, splits, applier, isCurrent } = this.group;
     if (!isCurrent || !this.holdsAll || node.successor !== 0 || !splits.isOver(applier.applied)) return false;
@@ -220,12 +221,12 @@ export class Hosted<W> {
     return !conf.electors.some(lacks) && !conf.learners.some(lacks);
   }
 
-  /** Can it do more in this turn? */
+  /** True if the Raft core has a `Ready` that can be handled in this turn. */
   get isReady(): boolean {
     return !this.group.isBlocked && this.group.node.hasReady();
   }
 
-  /** Returns whether role, term or leader are no longer what they were. */
+  /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
   tellRole(): boolean {
     const { role, term, leader } = this.group.node;
     const seen = this.#seen;
@@ -239,7 +240,7 @@ export class Hosted<W> {
     return true;
   }
 
-  /** @param takesPart - false: time does not pass for it */
+  /** @param isAdmitted - If false, the Raft core does not tick. */
   tick(now: number, afterPause: boolean, progress: Progress, takesPart: boolean): void {
     if (!afterPause) this.#health.judge(now, progress.diskFull);
     if (takesPart) this.group.node.tick(afterPause);
@@ -247,23 +248,29 @@ export class Hosted<W> {
     this.#cutter.tidy(now, progress, false);
   }
 
-  /** Now and then, while it rests: its log can be cut only when the store has flushed, and that may be much later. */
+  /**
+   * Called occasionally while the replica is quiescent. The log can be compacted only after the store has flushed,
+   * which may be long after the last write.
+   */
   tidy(now: number, progress: Progress): void {
     this.#cutter.tidy(now, progress, true);
   }
 
-  /** What was on its way to or from a node is lost. */
+  /** Called when the connection to a node has ended. Messages in flight to or from that node are lost. */
   onDisconnected(node: number): void {
     for (const replica of this.#replicasOn(node)) this.group.node.onUnreachable(replica);
     this.#snapshots?.sender.onDisconnected(node);
   }
 
-  /** That node has lost part of what it had acknowledged. */
+  /** Called when a node has lost entries that it had acknowledged, so that the leader resets its progress. */
   onForgot(node: number): void {
     for (const replica of this.#replicasOn(node)) this.group.node.onUnreachable(replica, true);
   }
 
-  /** Has a snapshot made, and the log cut but for its newest part. @throws EraftError (rejects) what was in the way */
+  /**
+   * Creates a snapshot and requests compaction of the log, except for the newest entries.
+   * @throws EraftError (as a rejection) if the snapshot cannot be created.
+   */
   compact(): Promise<SnapshotInfo> {
     return new Promise((resolve, reject) => {
       this.snapshots.make((error, info) => {

@@ -2,57 +2,62 @@ import { demandSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
-/** What one replica holds at most, and how far it lets things drift. Each is an option; what goes over one is refused. */
+/**
+ * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
+ */
 export interface ReplicaLimits {
-  /** Writes proposed here and not yet answered: bytes and frames. */
+  /** The bytes and frames of writes that were proposed here and have no response yet. */
   readonly proposalBytesMax: number;
   readonly proposalFramesMax: number;
-  /** Reads and scans that wait for their round, for apply or for the disk: frames. */
+  /** The frames and bytes of reads and scans that wait for a ReadIndex round, for apply or for the disk. */
   readonly readFramesMax: number;
   readonly readBytesMax: number;
-  /** Watches and locks that wait for a change; a watch counts once for each shard that it covers here. */
+  /** Watches and locks that wait for a change. A watch counts once for each local shard that it covers. */
   readonly watchersMax: number;
-  /** Requests that wait for a leader to be known. */
+  /** The frames and bytes of requests that wait for a leader to be known. */
   readonly waitingFramesMax: number;
   readonly waitingBytesMax: number;
-  /** Requests forwarded to the leader and not yet answered. */
+  /** Requests that were forwarded to the leader and have no response yet. */
   readonly forwardFramesMax: number;
-  /** Bytes that wait for one peer to take them. */
+  /** The size of the send queue to one peer. */
   readonly peerQueueBytesMax: number;
-  /** Raft: appends, and their log bytes, on the way to one follower. */
+  /** The number and size of the appends in flight to one follower. */
   readonly inflightMessagesMax: number;
   readonly inflightBytesMax: number;
-  /** Raft: log bytes of one append. */
+  /** The size of the entries in one append. */
   readonly appendBytesMax: number;
-  /** Raft: log bytes proposed and not committed. */
+  /** The size of the entries that are proposed but not committed. */
   readonly uncommittedBytesMax: number;
   /**
-   * A larger log is cut, though a member may need it, which then gets a snapshot. Twice this while a snapshot is on its way,
-   * so that its follower finds the log that comes behind. -1: the log is kept for every member, however long it grows. At
-   * least four segments.
+   * The log size above which it is compacted even if a member still needs it. That member then receives a snapshot, and
+   * during the transfer the log may grow to between two and eight times this size. -1 keeps the log for all members,
+   * however large it grows. Must be at least four WAL segments.
    */
   readonly maxLogBytes: number;
-  /** The same, counted in entries. -1: no such limit. */
+  /** Like `maxLogBytes`, but counted in entries. -1 means no limit. */
   readonly maxLogEntries: number;
-  /** Newest log bytes that are kept for slower members when it is cut so; half of `maxLogBytes` at most. */
+  /** The newest log bytes that such a compaction keeps for slow members. Capped at half of `maxLogBytes`. */
   readonly trailingLogBytes: number;
   /**
-   * Log bytes per second by which a follower far behind gains on the end of the log, so that those who serve clients do not
-   * notice it. No such limit as long as a majority needs that follower.
+   * The rate at which a lagging follower may close its gap to the end of the log, so that catching up does not slow
+   * down clients. Does not apply while the follower is needed for a quorum.
    */
   readonly catchUpBytesPerSecondMax: number;
-  /** Bytes of snapshots sent per second, to all followers together. */
+  /** The rate at which snapshots are sent, in total to all followers. */
   readonly snapshotBytesPerSecondMax: number;
-  /** Snapshots sent at once. */
+  /** The number of snapshots that are sent concurrently. */
   readonly snapshotStreamsMax: number;
-  /** Followers apply in bulk: when so many log bytes wait, or the first of them has waited so long. */
+  /** Entries are applied in bulk: once `applyLagBytesMax` bytes are waiting, or the oldest has waited `applyIdleMs`. */
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
-  /** Followers that a majority does without are told of writes and reads after so long, of many at once. 0: all are told at once. */
+  /**
+   * How long messages to followers that are not needed for a quorum are delayed, to batch them. Zero disables the
+   * delay.
+   */
   readonly spareMs: number;
-  /** The shards of a node that has been away for so long go to others. */
+  /** How long a node may be unreachable before its shards are moved to other nodes. */
   readonly replaceAfterMs: number;
-  /** A shard splits when its load has been over the limit for so long. */
+  /** How long a shard's load must exceed the limit before the shard is split. */
   readonly splitAfterMs: number;
 }
 
@@ -67,8 +72,8 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   forwardFramesMax: 65_536,
   peerQueueBytesMax: 64 * MiB,
   inflightMessagesMax: 256,
-  inflightBytesMax: 32 * MiB, // window / round trip: 3.3 GB/s at 10 ms
-  appendBytesMax: 1 * MiB, // a vote or heartbeat waits behind no more on one link
+  inflightBytesMax: 32 * MiB, // allows 3.3 GB/s at a round-trip time of 10 ms
+  appendBytesMax: 1 * MiB, // bounds how long a vote or heartbeat queues behind an append
   uncommittedBytesMax: 64 * MiB,
   maxLogBytes: 512 * MiB,
   maxLogEntries: -1,
@@ -90,50 +95,53 @@ export interface HostTimes {
 
 export const HOST_TIMES: HostTimes = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
 
-/** Ticks are finer than heartbeats, so that replicas that time out together seldom do so in the same tick. */
+/** Ticks are shorter than heartbeats, so that replicas rarely time out in the same tick. */
 export const TICKS_PER_HEARTBEAT = 2;
 
-/** Of all others: 1. */
+/** Limits that are not listed here have a minimum of 1. */
 const LEAST: Readonly<Record<string, number>> = { maxLogBytes: -1, maxLogEntries: -1, spareMs: 0 };
 
-/** Refuses, never repairs: a value changed behind the user's back is one that nobody can reason about. */
+/** Throws if an option is invalid. Values are never adjusted silently, because that would surprise the user. */
 export function checkHostOptions(limits: ReplicaLimits, times: HostTimes): void {
   for (const [name, value] of Object.entries(limits)) {
     const least = LEAST[name] ?? 1;
     demandSetting(
       Number.isSafeInteger(value) && value >= least,
-      `limits.${name} is ${value}: it must be an integer of at least ${least}`,
+      `limits.${name} is ${value}, but must be an integer of at least ${least}`,
     );
   }
   demandSetting(
     limits.proposalBytesMax >= LIMITS.clientFrameBytesMax && limits.readBytesMax >= LIMITS.clientFrameBytesMax,
-    `proposalBytesMax and readBytesMax must hold the largest legal frame, ${LIMITS.clientFrameBytesMax} bytes`,
+    `proposalBytesMax and readBytesMax must be at least ${LIMITS.clientFrameBytesMax} bytes, the maximum frame size`,
   );
   demandSetting(
     limits.appendBytesMax + LIMITS.entryBytesMax + RECORD_HEADER_BYTES + 64 * KiB <= LIMITS.peerFrameBytesMax,
-    `appendBytesMax ${limits.appendBytesMax} and one entry do not fit a peer frame of ${LIMITS.peerFrameBytesMax} bytes`,
+    `appendBytesMax is ${limits.appendBytesMax}, but together with one more entry it must fit a peer frame of ${LIMITS.peerFrameBytesMax} bytes`,
   );
   const { electionTimeoutMs, heartbeatIntervalMs } = times;
-  demandSetting(heartbeatIntervalMs >= 2, `heartbeatIntervalMs is ${heartbeatIntervalMs}: at least 2`);
+  demandSetting(heartbeatIntervalMs >= 2, `heartbeatIntervalMs is ${heartbeatIntervalMs}, but must be at least 2`);
   demandSetting(
     electionTimeoutMs >= 5 * heartbeatIntervalMs,
-    `electionTimeoutMs ${electionTimeoutMs} is less than five heartbeats of ${heartbeatIntervalMs} ms: a few late ones would start elections`,
+    `electionTimeoutMs is ${electionTimeoutMs}, but must be at least five heartbeat intervals of ${heartbeatIntervalMs} ms, or late heartbeats would cause elections`,
   );
 }
 
-/** Half a segment holds the largest record, and whatever has to stand beside it. */
+/** Half a segment must hold the largest record, plus framing overhead. */
 export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
-/** The log is cut by whole segments, and two more are kept ready: so many of them make it at most twice as long as asked for. */
+/**
+ * The WAL is deleted in whole segments, and two more are preallocated. With a limit of at least this many segments,
+ * disk usage stays within twice the limit.
+ */
 const LOG_SEGMENTS_MIN = 4;
 
-/** What a user may choose for the log, in bytes. Tests choose less. */
+/** Validates the WAL sizes that a user has configured. Tests bypass this check to use smaller ones. */
 export function checkLogSizes(segmentBytes: number, maxLogBytes: number): void {
   demandSetting(
     segmentBytes >= SEGMENT_BYTES_MIN,
-    `segmentBytes is ${segmentBytes}: at least ${SEGMENT_BYTES_MIN}, so that half of it holds the largest record`,
+    `segmentBytes is ${segmentBytes}, but must be at least ${SEGMENT_BYTES_MIN}, twice the size of the largest record`,
   );
   demandSetting(
     maxLogBytes < 0 || maxLogBytes >= LOG_SEGMENTS_MIN * segmentBytes,
-    `maxLogBytes ${maxLogBytes} is less than ${LOG_SEGMENTS_MIN} segments of ${segmentBytes} bytes: choose smaller segments, or let the log be longer`,
+    `maxLogBytes is ${maxLogBytes}, but must be at least ${LOG_SEGMENTS_MIN} segments of ${segmentBytes} bytes: lower segmentBytes or raise maxLogBytes`,
   );
 }

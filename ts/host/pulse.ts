@@ -1,13 +1,13 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-// SAFETY: rule 8, a pause is not evidence.
-// Claim:   what the others did while this process stood still is heard before anything is concluded from their silence.
-// Why:     one tick per timer call, however many were missed. After a gap the tick waits for two ends of turn, between
-//          which the sockets are polled and what they hold is stepped, and says that it comes after a pause: the core
-//          neither campaigns nor judges its quorum in it, and no write is held to be stalled, as its completion may be
-//          among what was not heard.
-// Checked: test/host/pulse.test.ts; test/kv/faults.test.ts, a process that stood still.
-/** The one timer of a replica. */
+// SAFETY: a process pause is not evidence of a peer's failure (safety rule 8).
+// Claim:   messages that arrived during a pause are processed before any timeout can act on a peer's silence.
+// Why:     each timer callback causes one tick, however many were missed. After a pause, the tick is deferred by two
+//          event-loop iterations, in which the sockets are polled and their messages are processed. The tick is also
+//          flagged as `afterPause`. The Raft core then neither campaigns nor runs check-quorum, and no write is
+//          considered stalled, because its completion may not have been processed yet.
+// Tested:  test/host/pulse.test.ts, test/kv/faults.test.ts
+/** The node's tick timer, with pause detection. */
 export class Pulse {
   readonly #clock: Clock;
   readonly #tickMs: number;
@@ -17,7 +17,7 @@ export class Pulse {
   #last = 0;
   #running = false;
 
-  /** @param gapMsMax - a tick that comes later than this after it was due was not merely late */
+  /** @param pauseThresholdMs - A tick that is late by more than this indicates that the process was paused. */
   constructor(clock: Clock, tickMs: number, gapMsMax: number, tick: (now: number, afterPause: boolean) => void) {
     this.#clock = clock;
     this.#tickMs = tickMs;

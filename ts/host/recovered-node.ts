@@ -5,7 +5,10 @@ import type { GroupRecovery } from '../storage/index.js';
 import type { GroupOptions } from './group-options.js';
 import { recordBytes } from './log/stage.js';
 
-/** The core of a group, as log and state machine have been found. @param confs - of the log, with their indexes */
+/**
+ * Creates a replica's Raft core from its recovered log and state machine.
+ * @param confs - The configurations in the log, with their indexes.
+ */
 export function recoveredNode(
   options: GroupOptions,
   recovery: GroupRecovery,
@@ -42,13 +45,16 @@ export function recoveredNode(
   );
 }
 
-// SAFETY: the commit index on disk is late. A snapshot that was made or received since may hold more.
-// Claim:   what is taken for committed is committed.
-// Why:     a snapshot holds nothing else, and a log that has its last entry agrees with it on all before (Log Matching).
-// And:     whoever leads next can send this snapshot. It may have to: if a follower needs one before a majority has the log, no later
-//          one can be made.
-// Checked: test/kv/snapshots.test.ts, "a snapshot that knows more than the commit index"
-/** @param snapshot - the latest one here; null: none */
+// SAFETY: the persisted commit index lags, so a local snapshot may cover later entries.
+// Claim:   the raised commit index covers only committed entries.
+// Why:     a snapshot contains only committed entries, and a log that has its last entry also has all earlier ones (Log
+//          Matching).
+// Tested:  test/kv/snapshots.test.ts
+/**
+ * Raises the recovered commit index to that of the latest snapshot, so that this replica can send the snapshot as
+ * leader. It may have to: if a follower needs a snapshot before a quorum has the log, no newer one can be created.
+ * @param snapshot - The latest local snapshot, or null if there is none.
+ */
 export function witnessed(recovery: GroupRecovery, snapshot: SnapshotPoint | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
   const run = pairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);

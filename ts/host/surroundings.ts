@@ -14,49 +14,56 @@ import type { SnapshotFiles } from './snapshots/files.js';
 import type { Tags } from './tags.js';
 import type { Vigil } from './vigil.js';
 
-/** The service above the groups, as the host calls it. None of these may throw, but for errors of the storage. */
+/**
+ * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
+ * errors.
+ *
+ * `Waiter` is the service's handle for a proposed batch. It is passed back in the `ReplicaListener` callbacks.
+ */
 export interface HostService<W> {
-  /** A group is here from now on. Who is to hear of what becomes of its proposals and reads? */
+  /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
   onGroup(group: Group<W>): GroupListener<W>;
-  /** It is not here any more: nothing that was asked of it will be answered. */
+  /** Called when a replica is removed. Its pending proposals and reads will never complete. */
   onGone(group: Group<W>): void;
-  /** The turn's own work first: give proposals to the groups, ask them for reads. */
+  /** Called early in each turn, so that the service can submit proposals and reads. */
   beforeTurn(): void;
-  /** Results, applied indexes and answered rounds are in: answer whom they answer. True: something was handed to the storage. */
+  /**
+   * Called after entries were applied, so that the service can send responses. Returns true if it submitted work to the
+   * storage engine.
+   */
   afterApply(): boolean;
-  /** Role, term or leader of a group are no longer what they were. */
+  /** Called when the role, term or leader of a replica has changed. */
   onRole(group: Group<W>): void;
   onTick(now: number): void;
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
-  /** Somebody who wants to become a replica asks with a client frame. */
+  /** Called with a client frame that a joining node has sent to the peer port. */
   onGuest(frame: Uint8Array, guest: Guest): void;
-  /** A node has come, or gone. */
+  /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
-  /** Nothing will be answered any more. */
+  /** Called when the node has failed. No pending request will complete. */
   onFailed(error: EraftError): void;
 }
 
 export interface HostOptions {
-  /** This node: the id of its replica in the first group. */
+  /** The id of this node, which is also the id of its replica in the meta group. */
   readonly id: ReplicaId;
-  /** The first members and where they listen for each other, this one included. */
+  /** The id and peer address of each node of the initial cluster, including this one. */
   readonly founders: ReadonlyMap<ReplicaId, string>;
-  /** What a running cluster said when it took this replica in, with the index of the record that says so. */
+  /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
-  /** The first group, to which all nodes belong. */
   readonly group: number;
   readonly storage: Storage;
   readonly snapshotFiles: (group: number, tags: Tags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
-  /** Without one, the event loop sleeps between turns. */
+  /** If absent, the event loop sleeps between turns. */
   readonly vigil?: Vigil | undefined;
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: ReplicaLimits;
   readonly times: HostTimes;
   readonly clientAddress: string;
-  /** Where this node is. */
+  /** The labels of this node, such as its zone. */
   readonly labels: Labels;
   readonly build: Build;
 }

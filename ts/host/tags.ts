@@ -1,9 +1,15 @@
 import { NumberMap } from '../base/number-map.js';
 
-/** Takes an answer of the storage: `status` 0 or the wire number of an error, then bytes [start, end), valid during the call. */
+/**
+ * Handles a response of the storage engine. `status` is zero on success, and otherwise the wire number of an error
+ * code. The payload `bytes[start, end)` is valid only during the call.
+ */
 export type AnswerHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
 
-/** Names of questions under way: what the storage repeats in its answers. */
+/**
+ * Assigns a numeric tag to each asynchronous storage request. The response carries the tag, which identifies its
+ * handler.
+ */
 export class Tags {
   readonly #handlers = new NumberMap<AnswerHandler>();
   #next = 1;
@@ -20,12 +26,12 @@ export class Tags {
     return tag;
   }
 
-  /** The handler of `tag`, which is free again. */
+  /** Frees `tag` and returns its handler. */
   release(tag: number): AnswerHandler | undefined {
     return this.#handlers.remove(tag);
   }
 
-  /** Nothing more will be answered: tells everybody who asked, with the wire number of an error and what it says. */
+  /** Calls every pending handler with an error, because no more responses will arrive. */
   abandon(status: number, message: string): void {
     const text = new TextEncoder().encode(message);
     for (const [tag] of this.#handlers.entries()) this.release(tag)?.(status, text, 0, text.length);

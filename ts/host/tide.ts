@@ -1,8 +1,8 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-/** One timer for all groups of a node: what they do together costs little more than what one does alone. */
+/** A timer that all replicas of a node share. Their deferred work runs in one turn, so it shares writes and frames. */
 export class Tide {
-  /** How many were called the last time. */
+  /** The number of callbacks that ran when the timer last fired. */
   crowd = 0;
   readonly #clock: Clock;
   #waiting = new Set<() => void>();
@@ -12,7 +12,10 @@ export class Tide {
     this.#clock = clock;
   }
 
-  /** Calls `run` with all others that wait, `ms` after the first of them has joined. Once, however often it joins meanwhile. */
+  /**
+   * Schedules `callback` to run `ms` after the first pending callback was scheduled. It runs once, even if scheduled
+   * repeatedly.
+   */
   join(run: () => void, ms: number): void {
     this.#waiting.add(run);
     this.#timer ??= this.#clock.after(ms, () => {
@@ -24,7 +27,7 @@ export class Tide {
     });
   }
 
-  /** Nobody is called any more, and no timer keeps the process running. */
+  /** Cancels the timer, so that no callback runs and the process can exit. */
   stop(): void {
     this.#timer?.cancel();
   }

@@ -1,41 +1,55 @@
 import type { Clock } from '../base/clock.js';
 
-/** Waits that ended in time add one, others take `MISS` away: the event loop polls while four in five do. */
+/**
+ * A wait that ends in time adds 1 to the score, and any other subtracts `MISS_PENALTY`. Polling thus continues while
+ * four out of five waits end in time.
+ */
 const TRUST_MAX = 16;
 const MISS = 4;
-/** To give way takes a microsecond. If it took this long, another thread has had the processor. */
+/** Yielding normally takes a microsecond. If it takes this long, another thread has used the CPU. */
 const DISPLACED_MS = 0.05;
-/** Those to whom a turn has sent something may need this processor. If it is taken more often, it is wanted for other work. */
+/**
+ * The threads that a turn has woken may need this CPU briefly. More preemptions than this mean that it has other work.
+ */
 const DISPLACEMENTS_MAX = 3;
-/** If giving way took this long, another thread computes without a pause. Then sleeping is quicker: the system prefers a thread that wakes up. */
+/**
+ * If yielding takes this long, a CPU-bound thread is running. Sleeping is then faster, because the OS favours waking
+ * threads.
+ */
 const SLICE_MS = 1;
-/** After that, so many waits are not polled for. The number doubles each time it happens, and decays while polling goes well. */
+/**
+ * The number of waits that skip polling after such a yield. It doubles each time, and decays while polling succeeds.
+ */
 const PAUSE_MIN = 8;
 const PAUSE_MAX = 4_096;
 const PAUSE_DECAY = 0.98;
 
 export interface VigilOptions {
   readonly clock: Clock;
-  /** Of one wait. */
+  /** The longest time to poll in one wait. */
   readonly longestMs: number;
-  /** Lets another thread have this processor, if one waits for it. */
+  /** Yields the CPU to another runnable thread, if there is one. */
   readonly giveWay: () => void;
 }
 
 /**
- * Keeps the event loop from sleeping between two turns, where the next one mostly comes soon.
+ * Adaptive busy polling: keeps the event loop from sleeping between turns if the next turn is likely to come soon.
  *
- * To wake a thread whose processor has gone to sleep takes longer than a turn, above all in a virtual machine, and a lone request waits
- * for several of these in a row. So the loop goes round, with timers and sockets served as ever, and gives way to any thread that wants
- * the processor. Where requests are rare, disks and peers are slow, or the processors are busy, it learns that polling does not pay, and sleeps at once.
+ * Waking a thread on an idle CPU takes longer than a turn, especially in a virtual machine, and a single request pays
+ * for several wake-ups in a row. So the event loop spins instead, still serving timers and sockets, and yields to any
+ * thread that needs the CPU. If requests are rare, disks or peers are slow, or the CPUs are busy, it stops polling and
+ * sleeps at once.
  *
- * Source: the adaptive halt polling of Linux (KVM, cpuidle-haltpoll).
+ * Source: adaptive halt polling in Linux (KVM, cpuidle-haltpoll).
  */
 export class Vigil {
-  /** Time in which the event loop has gone round for nothing else. */
+  /** The total time that the event loop has spent only polling. */
   polledMs = 0;
   readonly #options: VigilOptions;
-  /** That the next request comes in time; that an answer of the disk or of a peer does. */
+  /**
+   * How reliably recent waits ended in time: one score for client requests, and one for responses of the disk or a
+   * peer.
+   */
   readonly #trust = { request: 0, answer: 0 };
   #awaited: 'request' | 'answer' | null = null;
   #since = 0;
@@ -49,7 +63,7 @@ export class Vigil {
     this.#options = options;
   }
 
-  /** A turn has ended, and no other is asked for. */
+  /** Called when a turn has ended and no other is requested. */
   begin(awaited: 'request' | 'answer'): void {
     this.#awaited = awaited;
     this.#since = this.#options.clock.now();
@@ -63,7 +77,11 @@ export class Vigil {
     this.#options.clock.endOfTurn(this.#poll);
   }
 
-  /** A turn is asked for. @param isTick - nobody has waited for that one: a node that is left alone sleeps, however often it ticks */
+  /**
+   * Called when a turn is requested.
+   * @param isTick - True if a tick caused the turn. That counts as a miss, so an idle node sleeps however often it
+   *   ticks.
+   */
   end(isTick = false): void {
     if (this.#awaited === null) return;
     const { clock, longestMs } = this.#options;
@@ -81,7 +99,8 @@ export class Vigil {
     if (!this.#isPolling) return;
     giveWay();
     const after = clock.now();
-    this.polledMs += Math.min(after - this.#lookedAt, DISPLACED_MS); // in the rest of a longer round, somebody has worked
+    // The rest of a longer iteration was spent on real work.
+    this.polledMs += Math.min(after - this.#lookedAt, DISPLACED_MS);
     this.#lookedAt = after;
     if (after - before > SLICE_MS) this.#beginPause();
     else if (after - before > DISPLACED_MS) this.#displacementsLeft--;

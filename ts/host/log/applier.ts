@@ -2,28 +2,31 @@ import type { StateMachine } from '../../storage/index.js';
 import type { ReplicaLimits } from '../options.js';
 import type { Tide } from '../tide.js';
 
-const RUNS_MAX = 2; // handed to the apply thread: one at work, one behind it
-const BEHIND_MAX = 4; // records whose results are awaited from the apply thread, before no more are proposed
+const RUNS_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
+const BEHIND_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.
 
 /**
- * When committed entries are evaluated, and when they are written. Evaluated at once where somebody waits for results, which
- * costs little; written late and in bulk, since writing is most of the cost of a write and costs half as much in large
- * batches. Where nobody waits for results, as on a follower, evaluation is as late as the write.
+ * Decides when committed entries are executed (in memory) and when they are applied (written to RocksDB).
  *
- * Rule 4, apply ≤ min(commit, durable here), is the core's: `target` never runs ahead of what a Ready allowed.
+ * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
+ * and large batches halve that cost, so it is deferred. If no client waits, as on a follower, execution is deferred
+ * too.
+ *
+ * The Raft core enforces safety rule 4 (applied ≤ min(commit, local durable index)): `target` never exceeds what a
+ * `Ready` has allowed.
  */
 export class Applier {
   readonly #machine: StateMachine;
   readonly #group: number;
   readonly #limits: ReplicaLimits;
   readonly #wake: () => void;
-  readonly #runs: number[] = []; // last index of each run that is not known to be done
+  readonly #runs: number[] = []; // the last index of each unfinished apply batch
   #target: number;
-  #evaluated: number; // handed over for their results
-  #handed: number; // handed over to be written
+  #evaluated: number; // the last index submitted for execution
+  #handed: number; // the last index submitted to be applied
   #applied: number;
-  #awaited = 0; // the last record that the apply thread evaluates for its results; 0: none
-  #applyRuns = -1; // as of the last question to the storage
+  #awaited = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
+  #applyRuns = -1; // the store's write count at the last poll
   #waitingBytes = 0;
   #due = false;
   #isUrgent = false;
@@ -53,7 +56,7 @@ export class Applier {
     this.#applied = applied;
   }
 
-  /** Really applied, which is written: what a read may count on. */
+  /** The last index that is written to the store, and thus visible to reads. */
   get applied(): number {
     return this.#applied;
   }
@@ -62,22 +65,25 @@ export class Applier {
     return this.#target;
   }
 
-  /** Runs that the storage has not yet done. */
+  /** The number of apply batches that the storage engine has not finished. */
   get runs(): number {
     return this.#runs.length;
   }
 
-  /** Does the storage have something to do for it? */
+  /** True while the storage engine is executing or applying entries of this replica. */
   get isAwaited(): boolean {
     return this.#runs.length > 0 || this.#awaited !== 0;
   }
 
-  /** All that may be written now is with the storage. */
+  /** True if nothing more can be submitted now. */
   get isIdle(): boolean {
     return this.#held || this.#handed >= this.#target || this.#runs.length >= RUNS_MAX;
   }
 
-  /** Results come so late that further commands should wait, and come in fewer records: what a record may cost is limited. */
+  /**
+   * True if execution lags so much that new commands should be delayed. They then share fewer entries, which bounds the
+   * work, because each entry has a cost budget.
+   */
   get isBehind(): boolean {
     if (this.#awaited === 0) return false;
     const left = this.#awaited - this.#machine.evaluated(this.#group);
@@ -85,23 +91,23 @@ export class Applier {
     return left > BEHIND_MAX;
   }
 
-  /** Entries up to `target` may be applied; `bytes` came since the last call. */
+  /** Allows entries up to `target` to be applied. `bytes` is the size of the entries appended since the last call. */
   allow(target: number, bytes: number): void {
     if (target > this.#target) this.#target = target;
     this.#waitingBytes += bytes;
   }
 
-  /** No further run begins: the state machine is going to be replaced. */
+  /** Stops submitting work, because a snapshot is about to replace the state machine. */
   hold(): void {
     this.#held = true;
   }
 
-  /** It has not been. */
+  /** Resumes after a snapshot installation that failed without changing the state machine. */
   release(): void {
     this.#held = false;
   }
 
-  /** It has been, and has everything up to `index`. */
+  /** Resumes after a snapshot at `index` has replaced the state machine. */
   restart(index: number): void {
     this.#held = false;
     this.#due = false;
@@ -114,16 +120,17 @@ export class Applier {
     this.#applied = index;
   }
 
-  /** Somebody waits for the write. */
+  /** Makes the next `run` apply without delay, because a request waits for the write. */
   demand(): void {
     this.#due = true;
     this.#isUrgent = true;
   }
 
   /**
-   * Hands over what somebody waits for, and what is due. Returns whether something was applied at once.
+   * Executes the entries whose results are needed, and applies entries if that is due. Returns true if the applied
+   * index has advanced synchronously.
    *
-   * @param wantsResults - does somebody wait for the outcome of entries in (from, to]?
+   * @param wantsResults - Returns whether a client waits for the results of entries in (from, to].
    */
   run(wantsResults: (from: number, to: number) => boolean): boolean {
     if (this.#held) return false;
@@ -159,15 +166,19 @@ export class Applier {
     return done;
   }
 
-  /** May the apply thread have got on with what it was given? @param applyRuns - writes of the store so far, of all groups */
+  /**
+   * Returns whether the apply thread may have made progress for this replica.
+   * @param applyCount - The number of writes to the store so far, over all groups.
+   */
   hasNews(applyRuns: number): boolean {
     return this.#awaited !== 0 || (this.#runs.length > 0 && applyRuns !== this.#applyRuns);
   }
 
-  /** Asks how far it is. Returns whether it got on. */
+  /** Reads the applied index from the storage engine. Returns whether it has advanced. */
   progress(applyRuns: number): boolean {
     if (this.#awaited > 0 && this.#awaited <= this.#machine.evaluated(this.#group)) this.#awaited = 0;
-    if (this.#held && this.#runs.length === 0) return false; // what the storage says may be of the other state already
+    // The index that the storage reports may already belong to the snapshot being installed.
+    if (this.#held && this.#runs.length === 0) return false;
     if (applyRuns === this.#applyRuns) return false;
     this.#applyRuns = applyRuns;
     const applied = this.#machine.applied(this.#group);

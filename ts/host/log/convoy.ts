@@ -1,25 +1,29 @@
-/** A group, as its convoy sees it. */
+/** A replica that has proposed an entry in the current batch. */
 export interface Traveller {
-  /** It leads, and neither this disk nor a majority has its last record yet. */
+  /** True if the replica leads and its last entry is neither durable locally nor committed. */
   readonly isUnderWay: boolean;
 }
 
 /**
- * The records that the groups of a node have proposed in one turn, on their way to the disk: group commit for many Raft groups.
+ * Group commit across Raft groups. Tracks the batch of entries that a node's replicas proposed in one turn.
  *
- * They share one log. A record that followed at once would stand in its queue, and cost each peer a message, a write and an answer of
- * its own; so commands of all groups gather until the convoy has arrived, and leave together.
+ * All groups share one WAL. An entry proposed right after the batch would only queue behind it, and would cost each
+ * peer another message, write and response. Commands of all groups therefore accumulate while the batch is in flight,
+ * and are then proposed together.
  */
 export class Convoy {
   #travellers: Traveller[] = [];
   #isUnderWay = false;
 
-  /** As of the beginning of this turn. */
+  /** Whether a batch was in flight at the start of this turn. */
   get isUnderWay(): boolean {
     return this.#isUnderWay;
   }
 
-  /** At the beginning of each turn. The first one to arrive ends it: who has a fast majority does not wait for who has none. */
+  /**
+   * Called at the start of each turn. The batch ends as soon as one group's entry is durable or committed, so a group
+   * with a slow quorum cannot delay the others.
+   */
   look(): void {
     if (this.#travellers.length === 0) return;
     this.#isUnderWay = this.#travellers.every((traveller) => traveller.isUnderWay);
@@ -30,7 +34,7 @@ export class Convoy {
     this.#travellers.push(traveller);
   }
 
-  /** At each tick: a disk that stands still holds up no group that could do without it. */
+  /** Called on each tick, so that a stalled disk does not delay groups that can commit without it. */
   disband(): void {
     this.#travellers = [];
     this.#isUnderWay = false;

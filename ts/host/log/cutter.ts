@@ -5,7 +5,7 @@ import type { ReplicaLimits } from '../options.js';
 import { cutTo, isLong, type LogKept, type LogTotal } from './keeping.js';
 
 const FLUSH_EVERY_MS = 1_000;
-/** A tick is too often where a node has a thousand groups that are in use. */
+/** Checking on every tick would cost too much on a node with a thousand active groups. */
 const LOOK_EVERY_MS = 250;
 
 type Disk = Pick<Progress, 'logBytes' | 'diskFull' | 'flushRuns'>;
@@ -18,20 +18,20 @@ export interface LogCutterOptions {
   readonly logTotal: LogTotal;
 }
 
-/** Keeps the log of a group as short as it may be. */
+/** Compacts the log of one replica as far as the retention policy allows. */
 export class LogCutter<W> {
   readonly #group: Group<W>;
   readonly #options: LogCutterOptions;
   readonly #kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>;
-  #requested = 0; // an applied index; 0: nobody asks
-  /** Its part of the total. */
+  #requested = 0; // The applied index at which compaction was requested, or zero if no request is pending.
+  /** This replica's contribution to `LogUsage`. */
   #bytes = 0;
   #entries = 0;
-  #cut = 0; // the storage knows that the log may go up to here
+  #cut = 0; // the highest index that the storage was asked to compact
   #lookedAt = Number.NEGATIVE_INFINITY;
-  #flushRuns = -1; // as of then
+  #flushRuns = -1; // the store's flush count at the last check
 
-  /** @param kept - the log that is needed by followers that get a snapshot now */
+  /** @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. */
   constructor(group: Group<W>, options: LogCutterOptions, kept: () => Pick<LogKept, 'keepsLogFrom' | 'logTimes'>) {
     this.#group = group;
     this.#options = options;
@@ -39,12 +39,12 @@ export class LogCutter<W> {
     options.logTotal.groups += 1;
   }
 
-  /** Has the log cut, but for its newest part, as soon as the store has flushed what is applied now. */
+  /** Requests compaction of all but the newest entries, as soon as the store has flushed the current applied index. */
   request(): void {
     this.#requested = this.#group.applier.applied;
   }
 
-  /** Cuts the log where it is no longer needed (log/keeping.ts), and has the store flush when that stands in the way. */
+  /** Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more. */
   tidy(now: number, disk: Disk, rests: boolean): void {
     const { logBytes, diskFull } = disk;
     const { storage, limits, logTotal: total } = this.#options;
@@ -60,7 +60,7 @@ export class LogCutter<W> {
     const requested = this.#requested > 0;
     const { keepsLogFrom, logTimes } = this.#kept();
     const to = cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes: diskFull ? 1 : logTimes, requested });
-    // Each call wakes a thread: a group that rests makes one only with news.
+    // Each call wakes a thread, so a quiescent replica makes it only if the target has advanced.
     if (to >= node.firstIndex && (!rests || to > this.#cut)) storage.log.truncate(group, to);
     this.#cut = Math.max(this.#cut, to);
     if (flushed >= this.#requested) this.#requested = 0;
@@ -71,13 +71,13 @@ export class LogCutter<W> {
     storage.machine.flush();
   }
 
-  /** The group has gone from this node. */
+  /** Removes this replica from the node's totals. */
   stop(): void {
     this.#count(0, 0);
     this.#options.logTotal.groups -= 1;
   }
 
-  /** Could a look at a log that has not grown find more to do than the last one? Asks nothing of the storage. */
+  /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #hasNews({ logBytes, diskFull, flushRuns }: Disk): boolean {
     const { limits, logTotal: total } = this.#options;
     const isUnderWay = this.#requested > 0 || this.#cut >= this.#group.node.firstIndex;
@@ -96,6 +96,6 @@ export class LogCutter<W> {
   #compacted(index: number): void {
     const { node } = this.#group;
     node.onCompacted(index);
-    this.#options.logger.debug('the log was cut', { replica: this.#options.id, firstIndex: index + 1 });
+    this.#options.logger.debug('compacted the log', { replica: this.#options.id, firstIndex: index + 1 });
   }
 }

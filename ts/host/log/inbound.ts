@@ -10,9 +10,12 @@ import { type Buffers, Slab, type Stage } from './stage.js';
 
 const NO_NUMBERS = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
-/** A restored cluster goes on 2^32 revisions later; a transaction over several groups takes each beyond the others. */
+/**
+ * The largest allowed gap between the revisions of consecutive entries. Restoring a cluster skips 2^32 revisions, and a
+ * cross-shard transaction raises each shard's revision above those of the others.
+ */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
-/** The end of the log as its last record tells it: what the next record must not fall behind. */
+/** The position, log time and revision at the end of a log. The next record must not have lower values. */
 export interface LogEnd {
   readonly index: number;
   readonly term: number;
@@ -21,8 +24,8 @@ export interface LogEnd {
 }
 
 /**
- * Takes appends in: keeps a copy of their records for the rest of the turn, has the storage check every one of them, and
- * tells the core their indexes, terms and sizes.
+ * Handles the records of incoming appends: copies them for the rest of the turn, has the storage engine verify each
+ * one, and extracts the indexes, terms and sizes that the Raft core needs.
  */
 export class Inbound {
   readonly slab: Slab;
@@ -39,11 +42,12 @@ export class Inbound {
   }
 
   /**
-   * The message to step, with its entries.
+   * Returns the message to pass to the Raft core, with its entries filled in.
    *
-   * @param logEnd - of our log; records that follow it directly must continue its time and revisions
-   * @param holds - our log has the entry that they follow: then time and revisions there are not beyond those of its end
-   * @throws EraftError ERAFT_BAD_REQUEST when the records are not those of the message, or this eraft is too old for them
+   * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
+   * @param hasPrevEntry - True if the local log has the entry that precedes the records. That entry's time and revision
+   *   then cannot exceed those of `logEnd`.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
    */
   take(
     { message, entries, group, start, end }: IncomingMessage,
@@ -53,7 +57,7 @@ export class Inbound {
   ): Message {
     if (message.type !== 'append' || message.last === message.index) return message;
     const count = message.last - message.index;
-    if (count > (end - start) / RECORD_HEADER_BYTES) throw malformed(`${count} records in ${end - start} bytes`);
+    if (count > (end - start) / RECORD_HEADER_BYTES) throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
     if (this.#numbers.length < count * INSPECTED_NUMBERS)
       this.#numbers = new Float64Array(2 * count * INSPECTED_NUMBERS);
     const at = this.slab.take(end - start);
@@ -64,7 +68,7 @@ export class Inbound {
       this.slab.fill,
       this.#numbers.subarray(0, count * INSPECTED_NUMBERS),
     );
-    if (found !== count) throw malformed(`an append of ${count} records, of which ${found} were found sound`);
+    if (found !== count) throw malformed(`append claims ${count} records but ${found} are valid`);
     const { index, logTerm } = message;
     const known =
       index === logEnd.index && logTerm === logEnd.term ? logEnd : this.#stage.find({ index, term: logTerm, bytes: 0 });
@@ -86,7 +90,10 @@ export class Inbound {
     return message;
   }
 
-  /** Record `i` of those inspected, held against the one before it, whose time and revisions lie between `before` and `latest`. */
+  /**
+   * Validates inspected record `i` against its predecessor. The predecessor's time and revision are known to lie
+   * between those of `lowerBound` and `upperBound`; zero means that the bound is unknown.
+   */
   #record(
     i: number,
     group: number,
@@ -105,24 +112,24 @@ export class Inbound {
     };
     const where = `record ${record.index} of term ${record.term}`;
     if (number(INSPECTED.group) !== group)
-      throw malformed(`${where} is of group ${number(INSPECTED.group)}, not ${group}`);
-    if (record.index !== before.index + 1) throw malformed(`${where} behind index ${before.index}`);
+      throw malformed(`${where} belongs to group ${number(INSPECTED.group)}, not ${group}`);
+    if (record.index !== before.index + 1) throw malformed(`${where} does not follow index ${before.index}`);
     if (record.term < before.term || record.term > term)
-      throw malformed(`${where} behind term ${before.term}, under term ${term}`);
-    if (!KINDS.has(record.kind)) throw malformed(`${where} is of kind ${record.kind}, which this eraft does not know`);
+      throw malformed(`${where} follows a record of term ${before.term} in an append of term ${term}`);
+    if (!KINDS.has(record.kind)) throw malformed(`${where} has kind ${record.kind}, which this version of eraft does not support`);
     const { time, nextRevision } = latest;
     if (record.time < before.time || (time > 0 && record.time - time > STEP_MS_MAX))
-      throw malformed(`${where} is of time ${record.time}, behind ${time}`);
+      throw malformed(`${where} has log time ${record.time}, which cannot follow ${time}`);
     const firstRevision = number(INSPECTED.firstRevision);
     if (
       firstRevision < before.nextRevision ||
       (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)
     )
-      throw malformed(`${where} begins at revision ${firstRevision}, ${nextRevision} is the next`);
+      throw malformed(`${where} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
     return record;
   }
 
-  /** Read before it is committed: then, whatever is wrong with it would end every replica. */
+  /** Decodes a configuration on receipt, because an invalid one that got committed would fail every replica. */
   #conf(index: number, term: number, start: number, bytes: number): Entry {
     const payload = this.slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
     const conf = decodeGroupConf(payload);

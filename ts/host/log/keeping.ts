@@ -1,41 +1,42 @@
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { ReplicaLimits } from '../options.js';
 
-/** The log of a node: the entries of all its groups. The limits are for this. */
+/** The combined log size of all replicas on a node. The log limits apply to this total. */
 export class LogTotal {
   groups = 0;
   bytes = 0;
   entries = 0;
-  /** One flush of the store serves them all. */
+  /** Kept per node, because one flush of the store covers all groups. */
   flushAskedAt = Number.NEGATIVE_INFINITY;
 }
 
-/** What is known where it is decided how much of the log stays. */
+/** The inputs of the log retention policy for one replica. */
 export interface LogKept {
   readonly node: Pick<RaftNode, 'truncatable' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'startOfLast'>;
   readonly total: Pick<LogTotal, 'groups' | 'bytes' | 'entries'>;
   readonly limits: Pick<ReplicaLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
-  /** The last applied index that the store has on disk. */
+  /** The last applied index that the store has flushed to disk. */
   readonly flushed: number;
-  /** The log behind here is needed by followers that get a snapshot now; Infinity: by none. */
+  /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   readonly keepsLogFrom: number;
-  /** So often may it exceed its limits for them. */
+  /** The factor by which the log may exceed its limits for those followers. */
   readonly logTimes: number;
-  /** Somebody has asked for it to be cut. */
+  /** True if compaction was requested explicitly. */
   readonly requested: boolean;
 }
 
 /**
- * Up to where the log is no longer needed.
+ * Returns the index up to which the log can be discarded.
  *
- * SAFETY: what is cut is gone.
- * Claim:   a replica can always rebuild its state from its own disk, and no follower is left without help.
- * Why:     never past what the own store has flushed (rule 5): what is behind it is replayed from the log. Past what a
- *          member still needs only when the log has grown over its limit, and then that member gets a snapshot, which is
- *          of an index at or behind the cut. The log behind a snapshot that is on its way stays until its follower goes
- *          on from there, up to `logTimes` the limit: beyond it, that follower begins again with a newer one.
- * Rests:   `node.truncatable`; the engine refuses to pass the flushed index, too.
- * Checked: test/host/log-keeping.test.ts; test/kv/snapshots.test.ts, the data folder stays bounded; test/scenarios/shards/space.test.ts.
+ * SAFETY: compaction is irreversible.
+ * Claim:   a replica can always rebuild its state from its own disk, and every follower can still catch up.
+ * Why:     the result never exceeds the store's flushed index (safety rule 5), and later entries are replayed from the
+ *          log. Entries that a member still needs are discarded only on request or if the log exceeds its limit. That
+ *          member then receives a snapshot at or after the compacted index. The entries after a snapshot in transfer
+ *          are kept until its follower has caught up, as long as the log stays within `logLimitFactor` times the limit.
+ *          Beyond that, the follower starts over with a newer snapshot.
+ * Assumes: the Raft core's compactable index is correct. The storage engine also refuses to pass the flushed index.
+ * Tested:  test/host/log-keeping.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/space.test.ts
  */
 export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, requested }: LogKept): number {
   const { truncatable, lastIndex, logBytes } = node;
@@ -43,7 +44,7 @@ export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, re
   const entries = lastIndex - node.firstIndex + 1;
   let to = truncatable;
   if (requested || isLong(total.bytes, total.entries, limits)) {
-    // Half of the limit at most, so that the next cut is not due at once.
+    // Keep at most half of the limit, so that the next compaction is not due immediately.
     const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
     const byEntries =
       maxLogEntries < 0 ? 0 : lastIndex - shareOf(maxLogEntries / 2, entries, total.entries, total.groups);
@@ -55,14 +56,14 @@ export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, re
 }
 
 /**
- * What one group keeps of all that stays. Half of it is divided by how much each has, so that busy ones keep their last moments; half
- * in equal parts, so that a quiet one needs no snapshot for its few entries.
+ * Returns one group's share of the node's retention budget. Half of the budget is divided in proportion to log size, so
+ * that busy groups keep their recent entries. The other half is divided equally, so that a quiet group does not need a
+ * snapshot for a few entries.
  */
 function shareOf(stays: number, own: number, all: number, groups: number): number {
   return Math.floor((stays * (own / Math.max(1, all) + 1 / groups)) / 2);
 }
 
-/** Is the log over its limits? */
 export function isLong(logBytes: number, entries: number, limits: LogKept['limits']): boolean {
   return isOver(logBytes, limits.maxLogBytes) || isOver(entries, limits.maxLogEntries);
 }

@@ -1,11 +1,11 @@
 import type { Clock } from '../../base/clock.js';
 
-/** From one record to the next. */
+/** The most that log time may advance from one record to the next. */
 export const STEP_MS_MAX = 60_000;
 
 /**
- * Time as the log tells it: the time of the record before, plus what has passed here since this leader's last record, at
- * most a minute. It never goes back, and no wall clock can make it jump.
+ * Computes log time on the leader: the previous record's time plus the time elapsed since this leader's last record,
+ * capped at one minute. Log time never decreases, and changes of the wall clock do not affect it.
  */
 export class LogClock {
   readonly #clock: Clock;
@@ -16,19 +16,19 @@ export class LogClock {
     this.#mark = clock.now();
   }
 
-  /** A new leadership: what passed before it is not counted. */
+  /** Called when this replica becomes leader. Time that elapsed earlier is not counted. */
   start(): void {
     this.#mark = this.#clock.now();
   }
 
-  /** Log time, in whole milliseconds, of a record behind one of time `before`. */
+  /** Returns the log time of the next record in whole milliseconds, and advances the clock. */
   next(before: number): number {
     const passed = this.#passed();
     this.#mark += passed;
     return before + Math.min(passed, STEP_MS_MAX);
   }
 
-  /** The same, for a record that is not made. */
+  /** Like `next`, but does not advance the clock. */
   peek(before: number): number {
     return before + Math.min(this.#passed(), STEP_MS_MAX);
   }

@@ -12,7 +12,7 @@ import type { Gathered, Proposals } from './proposals.js';
 import type { Records } from './records.js';
 import { recordBytes } from './stage.js';
 
-/** What they are made with: all of it belongs to the group. */
+/** The parts of a replica that `LeaderEntries` uses. */
 interface Owner {
   readonly id: number;
   readonly node: RaftNode;
@@ -21,7 +21,9 @@ interface Owner {
   readonly splits: Splits;
 }
 
-/** The records that a leader makes itself, not for a client: the blank one of its term, who the members are, and splits. */
+/**
+ * Creates the entries that a leader appends on its own behalf: the no-op entry of its term, configurations and splits.
+ */
 export class OwnRecords {
   readonly #group: Owner;
   readonly #records: Records;
@@ -36,12 +38,12 @@ export class OwnRecords {
     this.#membership = membership;
   }
 
-  /** The last blank entry that was made here. */
+  /** The last no-op entry that this replica created. */
   get blank(): Entry {
     return this.#blank;
   }
 
-  /** A leadership begins here, with this entry. */
+  /** Builds the record for the no-op entry with which this replica's leadership starts. */
   begin(blank: Entry): void {
     this.#blank = blank;
     this.#records.lead();
@@ -49,7 +51,7 @@ export class OwnRecords {
     this.#records.seal(blank, RECORD_KINDS.blank, this.#group.proposals.lone(this.#membership.drawn));
   }
 
-  /** What the members are to be next, if that is another thing than now. One such record at a time. */
+  /** Proposes the next configuration, if one is needed. Only one can be uncommitted at a time. */
   proposeConf(): void {
     const { node, proposals } = this.#group;
     const next = this.#confs.next(node, this.#mayChange());
@@ -61,24 +63,26 @@ export class OwnRecords {
     this.#seal(proposed.index, RECORD_KINDS.conf, record);
   }
 
-  /** Why there can be no split now; '': there can. */
+  /** Returns the reason why the group cannot split now, or an empty string if it can. */
   objectionToSplit(): string {
-    return this.#mayChange() ? this.#confs.objectionToSplit(this.#group.node) : 'another split is under way';
+    return this.#mayChange() ? this.#confs.objectionToSplit(this.#group.node) : 'another split is in progress';
   }
 
-  /** @returns why it has to wait; '': it is in the log */
+  /** Returns an empty string if the split was appended to the log, or otherwise the reason why it has to wait. */
   split(key: Uint8Array, id: number, origin: ShardOrigin): string {
     const { node, proposals, splits } = this.#group;
     const conf = encodeGroupConf(confOfNewborn(this.#membership.conf, this.#group.id, origin));
     const record = proposals.lone(encodeSplit({ group: id, key, conf }));
     const proposed = node.propose(sizeOf(record));
-    if ('refused' in proposed) return 'too much waits for a majority of the replicas';
+    if ('refused' in proposed) return 'too many log entries are waiting for a quorum';
     this.#seal(proposed.index, RECORD_KINDS.split, record);
     splits.appended(proposed.index);
     return '';
   }
 
-  /** Whoever leads knows of all splits in its log when it has applied all that it found there. */
+  /**
+   * Returns whether no split is in progress. A leader knows all splits in its log only after applying its no-op entry.
+   */
   #mayChange(): boolean {
     const { applier, splits } = this.#group;
     return applier.applied >= this.#blank.index && splits.isOver(applier.applied);

@@ -5,7 +5,7 @@ import { type Buffers, recordBytes, Slab } from './stage.js';
 
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
-/** One record to be: batches behind room for its header, and who waits for each of them. */
+/** A record under construction: space for the header, followed by client batches, with one waiter per batch. */
 export interface Gathered<W> {
   readonly slab: Slab;
   readonly start: number;
@@ -15,8 +15,8 @@ export interface Gathered<W> {
 }
 
 /**
- * The commands of a turn on their way into the log: batches of all clients, joined into as few records as entryBytesMax
- * allows. Bytes are copied here once, behind room for the header, and never again on their way to disk.
+ * Accumulates the batches of all clients into as few records as `entryBytesMax` allows. Each batch is copied once, into
+ * a buffer that leaves space for the record header, so the record is submitted to the WAL without another copy.
  *
  * ```text
  * record payload: { u32 length | u32 zero | CommandBatch | zero padding to 8 } …
@@ -25,7 +25,7 @@ export interface Gathered<W> {
 export class Proposals<W> {
   readonly #lone: Slab;
   #gathering: Slab;
-  #drained: Slab; // what was drained in this turn
+  #drained: Slab; // holds the records that `drain` returned in this turn
   #records: Gathered<W>[] = [];
 
   constructor(buffers: Buffers) {
@@ -38,7 +38,7 @@ export class Proposals<W> {
     return this.#records.length === 0;
   }
 
-  /** Gathered so far. */
+  /** The size of the records accumulated so far. */
   get bytes(): number {
     return this.#gathering.fill;
   }
@@ -64,7 +64,7 @@ export class Proposals<W> {
     record.waiters.push(waiter);
   }
 
-  /** A record without batches: for the blank entry of a new leader, and for memberships. */
+  /** Returns a record that has no client batches, for a no-op entry, a configuration or a split. */
   lone(payload: Uint8Array): Gathered<W> {
     const { length } = payload;
     const start = this.#lone.take(recordBytes(length));
@@ -72,24 +72,24 @@ export class Proposals<W> {
     return { slab: this.#lone, start, end: start + RECORD_HEADER_BYTES + length, commands: 0, waiters: [] };
   }
 
-  /** What was gathered so far, in order; gathering begins anew. Once per turn. */
+  /** Removes and returns the accumulated records, in order. May return records only once per turn. */
   drain(): Gathered<W>[] {
     const records = this.#records;
     if (records.length === 0) return records;
-    if (this.#drained.fill > 0) throw new Error('the records of this turn were drained before');
+    if (this.#drained.fill > 0) throw new Error('proposals were already drained in this turn');
     [this.#gathering, this.#drained] = [this.#drained, this.#gathering];
     this.#records = [];
     return records;
   }
 
-  /** What was gathered and will never be proposed. */
+  /** Removes and returns the accumulated records, which will never be proposed. */
   abandon(): Gathered<W>[] {
     const records = this.#records;
     this.#records = [];
     return records;
   }
 
-  /** The bytes of drained and lone records are no longer needed. */
+  /** Releases the buffers of drained and internal records. */
   clear(): void {
     this.#drained.clear();
     this.#lone.clear();

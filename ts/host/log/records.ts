@@ -6,10 +6,13 @@ import { LogClock } from './log-clock.js';
 import type { Gathered } from './proposals.js';
 import { Stage, type Staged } from './stage.js';
 
-/** Of a group's first command. */
+/** The revision of a group's first command. */
 const FIRST_REVISION = 1;
 
-/** The records at the end of a group's log: their bytes, and what the next one goes on from. */
+/**
+ * The end of a replica's log: the records staged in this turn, and the log time and revision that the next continues
+ * from.
+ */
 export class Records {
   readonly stage = new Stage();
   readonly #log: LogStore;
@@ -22,7 +25,7 @@ export class Records {
     this.#log = log;
     this.#group = group;
     this.#clock = new LogClock(clock);
-    // A log without records tells 0, which stands for "no entry" and "no session" everywhere else.
+    // An empty log reports revision 0, which is reserved elsewhere for "no such key" and "no session".
     this.#end = { index: lastIndex, term, time: lastTime, nextRevision: Math.max(FIRST_REVISION, nextRevision) };
   }
 
@@ -30,27 +33,26 @@ export class Records {
     return this.#end;
   }
 
-  /** Of the last record, and of one that this leader would make now. */
+  /** The log time of the last record, and the time that this leader would give a new record now. */
   get time(): { readonly last: number; readonly now: number } {
     return { last: this.#end.time, now: this.#clock.peek(this.#end.time) };
   }
 
-  /** State machine and log are those of a snapshot now. */
+  /** Called after a snapshot has replaced the state machine and the log. */
   restart(end: LogEnd): void {
     this.#end = end;
   }
 
-  /** A leader begins with entries of its own. */
   lead(): void {
     this.#clock.start();
   }
 
-  /** The next record begins behind this revision, or as near to it as one record can get. */
+  /** Makes the next record start above `revision`, skipping at most `REVISIONS_SKIPPED_MAX` revisions. */
   raise(revision: number): void {
     this.#passed = Math.max(this.#passed, revision);
   }
 
-  /** Fills in the header. The entry is the log's last from now on, as a leader only ever appends. */
+  /** Writes the record's header and stages the record. It becomes the end of the log, because a leader only appends. */
   seal(entry: Entry, kind: number, { slab, start, end, commands }: Omit<Gathered<unknown>, 'waiters'>): void {
     const { index, term } = entry;
     const time = this.#clock.next(this.#end.time);
@@ -64,14 +66,14 @@ export class Records {
     this.#end = { index, term, time, nextRevision };
   }
 
-  /** What came or was made of this entry in this turn. */
+  /** Returns the record that was received or created for `entry` in this turn. */
   find(entry: Entry): Staged {
     const staged = this.stage.find(entry);
-    if (staged === undefined) throw new Error(`no bytes for entry ${entry.index} of term ${entry.term}`);
+    if (staged === undefined) throw new Error(`no record is staged for entry ${entry.index} of term ${entry.term}`);
     return staged;
   }
 
-  /** The log now ends with this record. Returns what it says of the members, if it does. */
+  /** Makes this record the end of the log. Returns its payload if it is a configuration, and null otherwise. */
   appended({ entry, kind, time, nextRevision, slab, start, end }: Staged): Uint8Array | null {
     const { index, term } = entry;
     this.#end = { index, term, time, nextRevision };

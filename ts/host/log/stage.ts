@@ -3,17 +3,17 @@ import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
 const RECORD_ALIGN = 8;
 
-/** The size of a record with so much payload: header, payload, padding. */
+/** Returns the total size of a record with `payloadBytes` of payload, including header and padding. */
 export function recordBytes(payloadBytes: number): number {
   return RECORD_HEADER_BYTES + Math.ceil(payloadBytes / RECORD_ALIGN) * RECORD_ALIGN;
 }
 
 const NO_BYTES = new Uint8Array(0);
 const BUFFER_BYTES = 16 * 1024;
-/** Of all that is kept for later. */
+/** The maximum total size of the buffers that the pool keeps for reuse. */
 const SPARE_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Memory for slabs: one that is cleared gives it back, so that a group that rests holds none. */
+/** Buffers for slabs. A slab returns its buffer when it is cleared, so a quiescent replica holds none. */
 export class Buffers {
   readonly #spare: Uint8Array[] = [];
   #spareBytes = 0;
@@ -31,7 +31,7 @@ export class Buffers {
   }
 }
 
-/** Bytes of one turn, one behind the other, in memory that is used again in the next. Offsets stay true when it grows. */
+/** An append-only buffer for the bytes of one turn. Offsets stay valid when it grows. */
 export class Slab {
   bytes: Uint8Array = NO_BYTES;
   fill = 0;
@@ -41,7 +41,7 @@ export class Slab {
     this.#buffers = buffers;
   }
 
-  /** Makes room for `count` more bytes behind what is there, and returns where. The room holds whatever it held before. */
+  /** Reserves `count` bytes at the end and returns their offset. The bytes are not zeroed. */
   take(count: number): number {
     const at = this.fill;
     this.fill += count;
@@ -61,7 +61,7 @@ export class Slab {
   }
 }
 
-/** Where the bytes of one entry lie, and what its record's header says that the core does not know. */
+/** The location of one entry's record, and the header fields that the Raft core does not track. */
 export interface Staged {
   readonly entry: Entry;
   readonly slab: Slab;
@@ -69,19 +69,20 @@ export interface Staged {
   readonly end: number;
   readonly kind: number;
   readonly time: number;
-  /** The firstRevision that the record behind this one has at least. */
+  /** The lowest `firstRevision` that the following record may have. */
   readonly nextRevision: number;
-  /** Who may have sent it; 0: made here. */
+  /** The replica that sent the record, or zero if it was created here. */
   readonly from: ReplicaId;
-  /** Another entry at this index, of another term, of the same turn; the stage's to set. */
+  /** Another record of this turn with the same index. Set by `StagingArea`. */
   other?: Staged | undefined;
 }
 
 /**
- * The records that came or were made in this turn, by index and term: where the entries of a Ready find their bytes.
+ * The records received or created in this turn, by index and term. The entries of a `Ready` carry no bytes, so their
+ * records are looked up here.
  *
- * Two records of one turn with the same index and term hold the same bytes (Log Matching), so it does not matter which
- * message brought the one that is found; a record that nobody asks for was refused by the core, and is forgotten.
+ * Two records with the same index and term have the same bytes (the Log Matching property), so either may be returned.
+ * Records that the Raft core rejected are never looked up, and are dropped at the end of the turn.
  */
 export class Stage {
   #byIndex = new Map<number, Staged>();
@@ -99,19 +100,19 @@ export class Stage {
   }
 
   clear(): void {
-    // A Map that has grown old would keep the records alive (base/number-map.ts).
+    // Replace the map: a long-lived `Map` keeps cleared entries alive (see ts/base/number-map.ts).
     if (this.#byIndex.size > 0) this.#byIndex = new Map();
   }
 }
 
-/** Records on their way into the log. */
+/** The bytes `[start, end)` of a buffer. */
 export interface Run {
   readonly bytes: Uint8Array;
   readonly start: number;
   readonly end: number;
 }
 
-/** One run of bytes that holds these records one behind the other: where they lie, when they lie so, else a copy. */
+/** Returns the records as one contiguous range. Copies them only if they are not already adjacent in one slab. */
 export function contiguous(records: readonly Staged[]): Run {
   const first = records[0];
   if (first === undefined) return { bytes: NO_BYTES, start: 0, end: 0 };

@@ -1,19 +1,19 @@
 import type { Message } from '../../raft/messages.js';
 import type { Persist } from '../../raft/ready.js';
 
-/** What to report, and what to send, when the disk has confirmed a write. */
+/** A WAL write, with what to report to the Raft core and what to send once it is durable. */
 export interface Promised {
   readonly ticket: number;
-  /** null: nothing was written, but the messages come behind what was. */
+  /** Null if this item writes nothing, and its messages only wait for earlier writes. */
   readonly persist: Persist | null;
   readonly messages: readonly Message[];
   readonly since: number;
 }
 
-/** While so many writes and answers wait for a disk that stands still, no more answers are kept. */
+/** At this queue length, items that only carry messages are dropped. This bounds memory while the disk is stalled. */
 const PROMISED_MAX = 4_096;
 
-/** Writes of a group that the disk has not confirmed, in order. */
+/** A replica's WAL writes that are not durable yet, in submission order. */
 export class Unconfirmed {
   readonly #promised: Promised[] = [];
 
@@ -21,12 +21,12 @@ export class Unconfirmed {
     return this.#promised.length === 0;
   }
 
-  /** Is everything that was to be written on the disk? */
+  /** True if no write is outstanding. Messages may still be queued. */
   get isWritten(): boolean {
     return this.#promised.every(({ persist }) => persist === null);
   }
 
-  /** How long the oldest write has been waiting for the disk; ms. */
+  /** Returns how long the oldest write has been waiting for the disk, or zero if there is none. */
   pendingMs(now: number): number {
     const oldest = this.#promised.find(({ persist }) => persist !== null);
     return oldest === undefined ? 0 : now - oldest.since;
@@ -36,15 +36,15 @@ export class Unconfirmed {
     const { persist, messages } = promised;
     if (persist !== null || (messages.length > 0 && this.#promised.length < PROMISED_MAX)) {
       this.#promised.push(promised);
-    } // else they are lost, as on any network
+    } // otherwise the messages are dropped, which Raft tolerates
   }
 
-  /** Does anything wait for no more than `ticket`? */
+  /** Returns whether the oldest item is complete, given that the WAL is durable up to `walSeq`. */
   waitsFor(ticket: number): boolean {
     return (this.#promised[0]?.ticket ?? Number.POSITIVE_INFINITY) <= ticket;
   }
 
-  /** Everything up to `ticket` is on disk: calls `each` for what waited for it. */
+  /** Removes the items up to `walSeq`, which are durable, and calls `onDurable` for each. */
   confirm(ticket: number, each: (promised: Promised) => void): void {
     for (;;) {
       const first = this.#promised[0];

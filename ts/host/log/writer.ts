@@ -8,9 +8,11 @@ import { contiguous } from './stage.js';
 
 const NO_STATES = new Float64Array(4);
 
-/** Gives the hard state and the records of a Ready to the log, and tells those who keep track of its end. */
+/**
+ * Submits the hard state and entries of a `Ready` to the WAL, and updates the objects that track the end of the log.
+ */
 export class LogWriter {
-  /** Of the last write. */
+  /** The WAL sequence number of the last write. */
   ticket = 0;
   readonly #group: number;
   readonly #log: LogStore;
@@ -27,7 +29,10 @@ export class LogWriter {
     this.#splits = splits;
   }
 
-  /** False: the queue of the storage is full, and nothing was taken. @throws EraftError when the storage has failed */
+  /**
+   * Returns false, without writing anything, if the WAL's submission queue is full.
+   * @throws EraftError if the storage engine has failed.
+   */
   submit({ persist, hardState, append }: Ready): boolean {
     if (persist === null) return true;
     const records = append.map((entry) => this.#records.find(entry));

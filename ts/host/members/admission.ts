@@ -21,13 +21,13 @@ import { Remarks } from './remarks.js';
 import { Repair } from './repair.js';
 import { type Circle, Witnesses } from './witnesses.js';
 
-/** Members call one that is away at least so often, and a little more. */
+/** Slightly longer than the longest interval at which members redial a disconnected node. */
 const CALLERS_MS = 4_000;
 
 export interface AdmissionOptions {
   readonly id: ReplicaId;
   readonly group: number;
-  /** The first members and where they listen for each other, this one included. */
+  /** The id and peer address of each node of the initial cluster, including this one. */
   readonly founders: ReadonlyMap<ReplicaId, string>;
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Storage;
@@ -37,30 +37,33 @@ export interface AdmissionOptions {
   readonly logger: Logger;
   readonly clientAddress: string;
   readonly labels: Labels;
-  /** Does this replica lead? */
+  /** Returns whether this node leads the meta group. */
   readonly leads: () => boolean;
-  /** This node may have forgotten anything. */
+  /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
   readonly onDoubt: () => void;
-  /** Whether this replica takes part has changed. */
+  /** Called when this node starts or stops participating. */
   readonly onStanding: () => void;
-  /** Of the group, now. */
+  /** Returns the current term of the meta group. */
   readonly term: () => number;
-  /** In force for whoever wants to connect. */
+  /** Returns the feature level that a connecting peer must support. */
   readonly level: () => FeatureLevel;
-  /** Who belongs to it, by all that is in its log. */
+  /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
   readonly circle: () => Circle;
   readonly build: Build;
 }
 
-/** Who may take part: what replicas say of themselves at the handshake, what this disk holds of them, what is committed. */
+/**
+ * Decides whether this node may participate in the cluster, and which peers it accepts. It compares the hellos of peers
+ * with the identities stored on this disk and with the committed membership.
+ */
 export class Admission {
   readonly membership: Membership;
   readonly book: PeerBook;
-  /** Where clients reach this replica. */
+  /** The address at which this node serves clients. */
   clientAddress: string;
   readonly #o: AdmissionOptions;
   readonly repair: Repair;
-  /** Who is connected and joined later than the records that are applied here tell, and its address. */
+  /** The addresses of connected nodes that joined after the latest configuration known here. */
   readonly #newcomers = new Map<ReplicaId, string>();
   readonly #began: number;
   readonly #openings: Openings;
@@ -97,7 +100,7 @@ export class Admission {
     this.#notes = new Notes({ ...options, membership: this.membership });
     this.#news = new ConfNews(this.membership, options.logger);
     if (saved.damaged !== undefined)
-      options.logger.error('the log of this replica was damaged: it does not vote until it is repaired', {
+      options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
         event: 'log-damaged',
         replica: id,
         where: saved.damaged.description,
@@ -105,21 +108,25 @@ export class Admission {
     this.repair = new Repair(saved.damaged, new Witnesses(id, this.membership.circle));
   }
 
-  /** Does it vote, acknowledge and lead? */
+  /** True if this node may vote, acknowledge entries and lead. */
   get takesPart(): boolean {
     return this.isAdmitted && this.#runsTwice === '';
   }
 
-  /** Does time pass for it? While it runs twice, too: so a leader notices that it hears nobody, and steps down. */
+  /**
+   * True if this node's Raft cores tick. Unlike `isParticipating`, it stays true while a duplicate of this node is
+   * running, so that a leader notices the missing responses and steps down.
+   */
   get isAdmitted(): boolean {
     const { standing } = this.membership;
-    // A leader that was removed has somebody else lead first.
+    // A removed leader keeps running until it has transferred leadership.
     return (standing === 'member' || (standing === 'removed' && this.#o.leads())) && !this.repair.asks;
   }
 
   /**
-   * What its cluster takes it for. Who is removed while it is away never gets the record that says so. It hears it from the others
-   * when it calls, but they have not shown who they are: so it is told to its operator, and changes nothing else.
+   * The membership state to report to the operator. A node that was removed while disconnected never receives the entry
+   * that removes it, and learns of it only when its peers refuse it. Those refusals are unauthenticated, so they affect
+   * only this report.
    */
   get standing(): Standing {
     const { standing } = this.membership;
@@ -131,7 +138,7 @@ export class Admission {
     return 2 * others.filter((peer) => this.book.isLetGoBy(peer)).length > others.length;
   }
 
-  /** What its operator should know; '' = nothing. */
+  /** The most important membership warning for the operator, or an empty string. */
   get remark(): string {
     return this.#remarks.of(this, this.#runsTwice, this.#isLetGo);
   }
@@ -140,24 +147,24 @@ export class Admission {
     return this.takesPart && (this.repair.phase === 'whole' || this.repair.phase === 'noting');
   }
 
-  // SAFETY: which cluster this is.
-  // Claim:   a cluster has one id, for as long as it lives, and no other cluster has it.
-  // Why:     each blank record carries 16 bytes that its leader has drawn; the state machine takes those of the first one in
-  //          the log, which is the first record that is ever committed, and keeps them: so all replicas know the same, after
-  //          crashes and by snapshots, too. A cluster that is made of a backup takes those of its own first leader.
-  // Rests:   nobody is told an id before the record is applied, and only what is committed is.
-  // Checked: test/kv/cluster-id.test.ts
-  /** Looks up the id of the cluster, until there is one. */
+  // SAFETY: the cluster id.
+  // Claim:   a cluster keeps one id for its lifetime, and no other cluster has the same id.
+  // Why:     each no-op entry of the meta group carries 16 random bytes from its leader. The state machine stores those
+  //          of the first one in the log, which is the first entry ever committed. All nodes therefore agree, also
+  //          after crashes and snapshots. A cluster restored from a backup takes the bytes of its own first leader.
+  // Assumes: the id is not revealed before that entry is applied, and only committed entries are applied.
+  // Tested:  test/kv/cluster-id.test.ts
+  /** Reads the cluster id from the state machine, unless it is already known. */
   findCluster(): void {
     const { membership } = this;
     if (membership.cluster !== '') return;
     membership.cluster = this.#o.storage.machine.cluster(this.#o.group);
     if (membership.cluster === '') return;
-    this.#o.logger.info('this replica knows its cluster', { replica: this.#o.id, cluster: membership.cluster });
+    this.#o.logger.info('learned the cluster id', { replica: this.#o.id, cluster: membership.cluster });
     this.#o.network.announce();
   }
 
-  /** A conf record is committed. */
+  /** Called when a configuration of the meta group commits. */
   onConf(corrected: readonly ReplicaId[]): void {
     this.#notes.saveMembers();
     this.repair.onMembers(this.membership.index);
@@ -167,10 +174,10 @@ export class Admission {
     if (standing === 'removed') {
       this.#remarks.removed();
       this.#o.onStanding();
-    } else if (standing === 'stranger') this.#disowned('a committed membership names another uid in its place');
+    } else if (standing === 'stranger') this.#disowned('the committed membership records a different directory id for this node');
   }
 
-  /** Has the network connect with those who belong to the group, and with nobody else, nor with versions that are too old for it. */
+  /** Connects the network to the current members only, and disconnects peers that are too old for the feature level. */
   meetMembers(): void {
     const { membership } = this;
     const isNews = this.#news.tell();
@@ -185,12 +192,14 @@ export class Admission {
     if (isNews) this.#o.network.announce();
   }
 
-  /** What is known of the members, and what a snapshot says of those of whom nothing is: what goes to the disk with it. */
+  /**
+   * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with local knowledge.
+   */
   noting(conf: Uint8Array): Uint8Array {
     return conf.length === 0 ? this.membership.encode() : this.membership.noting(decodeGroupConf(conf));
   }
 
-  /** The disk holds these bytes of `noting`, as of `index`. */
+  /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
   onNoted(index: number, bytes: Uint8Array): void {
     this.membership.note(decodeGroupConf(bytes), index);
     this.repair.onMembers(index);
@@ -198,26 +207,35 @@ export class Admission {
     if (this.membership.saved(bytes)) this.#o.network.announce();
   }
 
-  /** Everything up to `ticket` is on disk. */
+  /** Called when the WAL is durable up to `walSeq`. */
   saved(ticket: number): void {
     if (!this.#notes.saved(ticket)) return;
     this.#o.network.announce();
     this.admitIfKnown();
   }
 
-  /** Who has just joined notes what it was told, and takes part when that is on disk. */
+  /**
+   * Starts admission. A node that has just joined first persists the membership it received, and participates after
+   * that.
+   */
   begin(): void {
     if (this.membership.knownUid(this.membership.id) === null && !this.membership.isFounding) this.#notes.saveMembers();
     this.meetMembers();
     this.admitIfKnown();
   }
 
-  // SAFETY: the first replica of a cluster that began as a store alone, started with its old options on an emptied disk.
-  // Claim:   it does not begin another cluster in the place of the one that it belonged to, if a member of that one runs.
-  // Why:     the others call it again and again, and name the folder that they know. So it waits for callers before it begins.
-  // Not:     a proof. When nobody calls, it cannot be told from a new store: `mustExist` can (docs/operations.md).
-  // Checked: test/kv/members-hazards.test.ts
-  /** Is this a new store alone, which others could join, or have joined long ago? */
+  // SAFETY: the first node of a cluster that grew from a standalone store is restarted with its old options on a wiped
+  // disk.
+  // Claim:   it does not bootstrap a new cluster in place of its former one, provided that a member of that cluster is
+  //          running.
+  // Why:     the members keep dialling it, and their hellos name the directory id that they expect. The node waits
+  //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
+  // Assumes: a member can reach it in that time. Otherwise it looks like a new store, and only `mustExist` protects it
+  //          (docs/operations.md).
+  // Tested:  test/kv/members-hazards.test.ts
+  /**
+   * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
+   */
   get #maySucceedItself(): boolean {
     const { id, founders } = this.#o;
     const { standing, isFounding } = this.membership;
@@ -228,26 +246,32 @@ export class Admission {
     if (knownUid === null || knownUid === this.membership.uid) return;
     this.#isSucceeded = true;
     this.membership.disown();
-    this.#disowned(`replica ${replica} belongs to a cluster that knows another folder in this place`);
+    this.#disowned(`node ${replica} belongs to a cluster that records a different data directory for this node`);
   }
 
-  /** @throws EraftError when that cannot be noted; with others there, a full disk is waited for instead */
+  /**
+   * Makes this node a member, if enough peers have recorded its directory id.
+   * @throws EraftError if that cannot be persisted. In a cluster of several nodes, a full disk is retried instead.
+   */
   admitIfKnown(): void {
     const isEarly = this.#maySucceedItself && this.#o.clock.now() - this.#began < CALLERS_MS;
     if (isEarly || this.#isSucceeded) return;
     if (!this.membership.mayBeAdmitted || !this.#notes.write(() => this.#o.storage.setMemberKnown())) return;
     this.membership.admit();
-    this.#o.logger.info('this replica takes part from now on', { replica: this.#o.id });
+    this.#o.logger.info('this node was admitted to the cluster', { replica: this.#o.id });
     this.#o.network.announce();
     this.#o.onStanding();
   }
 
-  /** At each tick: what there was no space for is tried again. */
+  /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
   goOnWithNotes(): void {
     if (this.#notes.isOwed || this.#maySucceedItself) this.admitIfKnown();
   }
 
-  /** A log that was damaged becomes whole step by step. True: there was one. `settled`: all that the core decided is on this disk. */
+  /**
+   * Advances log repair by one phase, if possible. Returns whether it did.
+   * @param isPersisted - True if all state of the Raft core is durable.
+   */
   goOnWithRepair(node: RaftNode, settled: boolean): boolean {
     const { repair } = this;
     const { storage, logger, id, group, network } = this.#o;
@@ -256,9 +280,9 @@ export class Admission {
     if (repair.phase === 'whole') {
       this.#openings.accountForAll();
       storage.setRepaired(group);
-      logger.info('the log is repaired: this replica votes again', { event: 'log-repaired', replica: id });
+      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', replica: id });
       network.announce();
-    } else logger.info('the damaged log of this replica is being repaired', { replica: id, phase: repair.phase });
+    } else logger.info('log repair is in progress', { replica: id, phase: repair.phase });
     return true;
   }
 
@@ -289,7 +313,7 @@ export class Admission {
   judge(theirs: PeerHello, dialled: ReplicaId | null): Refusal | null {
     const { id, storage } = this.#o;
     const { uid, cluster, newestId } = this.membership;
-    // Whomever they call here: a replica that has joined them has forgotten its id with everything else.
+    // Do this regardless of which id the peer dialled: a node that had joined loses its id along with its disk.
     if (this.#maySucceedItself && theirs.founders === storage.identity.founders) this.#judgeCaller(theirs);
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
     const { founders } = storage.identity;
@@ -312,14 +336,17 @@ export class Admission {
     this.admitIfKnown();
   }
 
-  /** The others are told at once: a leader must not count what this replica has acknowledged before. */
+  /**
+   * Starts log repair and notifies the peers at once, so that leaders stop counting this node's earlier
+   * acknowledgements.
+   */
   #doubt(why: string): void {
     if (!this.repair.doubt(why)) return;
     const { storage, logger, network, onStanding, onDoubt, id } = this.#o;
     storage.openings.setDoubt(why);
     onDoubt();
     logger.error(
-      'this replica may have forgotten confirmed writes: it does not vote until the others have given them back',
+      'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
         event: 'data-loss-suspected',
         replica: id,
@@ -339,10 +366,10 @@ export class Admission {
     const { by, code, about, why } = trouble;
     const facts = { replica: this.#o.id, peer: id, code, why };
     if (by === 'network') {
-      this.#o.logger.info('a peer cannot be reached', facts);
+      this.#o.logger.info('a peer is unreachable', facts);
       return;
     }
-    this.#o.logger.error(by === 'us' ? 'a peer was refused' : 'a peer refuses this replica', facts);
+    this.#o.logger.error(by === 'us' ? 'refused a peer' : 'a peer refused this node', facts);
     if (code !== 'ERAFT_REPLICA_UNKNOWN' || about !== this.#o.id || this.membership.standing !== 'blank') return;
     this.membership.disown();
     this.#disowned(why);
@@ -352,13 +379,14 @@ export class Admission {
     this.#remarks.onListening(problem);
   }
 
-  // SAFETY: a data folder that was copied, and runs beside its original.
-  // Claim:   of two processes with one uid, at most one votes and acknowledges for long: who is told by a peer that the other one is
-  //          connected there takes no part until that is over. Both would otherwise give the one vote that they have.
-  // Rests:   the peer has shown who it is (`proven`); else anybody at its address could silence this replica.
-  // Not:     a proof. Two processes that reach no common peer do not learn of each other: so copies must not be run
-  //          (docs/operations.md).
-  // Checked: test/kv/copied-folder.test.ts.
+  // SAFETY: a data directory was copied, and the copy runs alongside the original.
+  // Claim:   of two processes with one directory id, at most one keeps voting and acknowledging. Otherwise they could
+  //          cast their one vote twice.
+  // Why:     a process stops participating for as long as a peer reports that the other process is connected there.
+  // Assumes: the reporting peer has completed the handshake, or else any process at its address could disable this
+  //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
+  //          never be run (docs/operations.md).
+  // Tested:  test/kv/copied-folder.test.ts
   #judgeTwins(): void {
     const { twin } = this.book;
     if (twin === this.#runsTwice) return;
@@ -372,7 +400,7 @@ export class Admission {
   }
 }
 
-/** 16 random hex digits. */
+/** Returns 16 random hexadecimal digits. */
 export function drawId(random: Random): string {
   const half = (): string => (1 + Math.floor(random() * 0xffff_ffff)).toString(16).padStart(8, '0');
   return half() + half();

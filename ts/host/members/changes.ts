@@ -7,28 +7,30 @@ import { chosenOf, type SplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { replicaAt } from '../shards/shard-members.js';
 
-/** Of a group that is not the first one: it is to have its replicas on these nodes, and nowhere else; or to go on without one. */
+/** A membership change of a shard: move its replicas to exactly these nodes, or drop one replica. */
 export type Placing =
   | { readonly what: 'place'; readonly nodes: readonly number[] }
   | { readonly what: 'drop'; readonly replica: ReplicaId };
 
-/** `isUsed`: does a shard live on that node? */
+/** A join request. `hostsShards` returns whether a node has any shard replica. */
 type Joining = Extract<Change, { what: 'join' }> & { readonly isUsed: (node: number) => boolean };
 
 type Wanted = Exclude<Change, { what: 'join' }> | Joining | Placing;
 
-/** What a leader knows of a member. */
+/** The leader's view of the members. */
 export interface MemberView {
-  /** True of the leader itself. */
+  /** Always true for the leader itself. */
   isConnected(id: ReplicaId): boolean;
-  /** Does it hold what the leader has, but for a little? */
+  /** Returns whether the member has all or nearly all of the leader's log. */
   keepsUp(id: ReplicaId): boolean;
 }
 
 /**
- * The members that `change` leads to. `conf` itself: it is so already. null: that has to wait.
+ * Returns the next configuration on the way to `change`. Returns `conf` itself if it already satisfies the change, and
+ * null if the change has to wait.
  *
- * @throws EraftError ERAFT_BAD_REQUEST: nobody can do that; ERAFT_VERSION: not with that version of eraft; ERAFT_UNAVAILABLE: not now
+ * @throws EraftError `ERAFT_BAD_REQUEST` if the change is invalid, `ERAFT_VERSION` if the joining node's version is
+ *   incompatible, or `ERAFT_UNAVAILABLE` if the change is not possible now.
  */
 export function changed(conf: GroupConf, change: Wanted, view: MemberView): GroupConf | null {
   switch (change.what) {
@@ -49,7 +51,7 @@ export function changed(conf: GroupConf, change: Wanted, view: MemberView): Grou
   }
 }
 
-/** What came of it: why not, or the members as they are then. */
+/** Receives the resulting configuration, or the error that prevented the change. */
 type Done = (outcome: EraftError | GroupConf) => void;
 
 const WISHES_MAX = 64;
@@ -58,31 +60,33 @@ interface Wish {
   readonly change: Wanted;
   readonly isWanted: () => boolean;
   readonly done: Done;
-  /** It is only to be judged. */
+  /** If true, the change is only validated. */
   readonly isTrial: boolean;
   readonly isReady?: () => boolean;
 }
 
-/** What is asked of the leader, one after the other, and the voters that it adds by itself. */
+/** The leader's queue of membership changes, which run one at a time. Also promotes learners that have caught up. */
 export class Changes {
   #wishes: Wish[] = [];
   #due = false;
-  /** Members among whom nobody could become a voter: groups at rest look often, and there are very many. */
+  /**
+   * The last configuration found to have no learners. Cached because the check runs often, and for very many groups.
+   */
   #grown: GroupConf | null = null;
 
   /**
-   * Is done when a committed record says so, and nothing is on its way any more.
+   * Queues a change. Calls `done` when a committed, non-joint configuration satisfies it, or when it fails.
    *
-   * @param isWanted - false: whoever asked has gone, and it is forgotten unless it has begun
-   * @param isReady - asked at the moment when it would begin
+   * @param isWanted - Returns false if the requester has gone. The change is then dropped, unless it has started.
+   * @param isReady - Called just before the change would start. Returning false postpones it.
    */
   ask(change: Wanted, isWanted: () => boolean, done: Done, isReady = (): boolean => true): void {
     this.#add({ change, isWanted, done, isReady, isTrial: false });
   }
 
   /**
-   * A trial of `ask`: nothing is changed. Calls `done` with the refusal, or once a majority has shown that it is there.
-   * `done` must not call `ask` before it returns.
+   * Validates a change without making it. Calls `done` with the error, or with the current configuration once a quorum
+   * has been seen to be available. `done` must not call `request` synchronously.
    */
   judge(change: Wanted, isWanted: () => boolean, done: Done): void {
     this.#add({ change, isWanted, done, isTrial: true });
@@ -91,23 +95,23 @@ export class Changes {
   #add(wish: Wish): void {
     const { done } = wish;
     if (this.#wishes.length < WISHES_MAX) this.#wishes.push(wish);
-    else done(new EraftError('ERAFT_OVERLOADED', `${WISHES_MAX} changes of members wait already`));
+    else done(new EraftError('ERAFT_OVERLOADED', `too many pending membership changes (the limit is ${WISHES_MAX})`));
   }
 
-  /** Is nothing wanted? */
   get isEmpty(): boolean {
     return this.#wishes.length === 0;
   }
 
-  /** Time has passed: who lagged behind may keep up now. */
+  /** Schedules a check for learners that have caught up. */
   tick(): void {
     this.#due = true;
   }
 
   /**
-   * What should be so next, where `conf` is committed and no change is under way; null: nothing else.
+   * Returns the next configuration to propose, or null if there is none. `conf` must be committed, with no change in
+   * progress.
    *
-   * @param mayBegin - false: that has to wait, and holds up nothing else
+   * @param mayBegin - Returns false if a configuration has to wait. Later changes in the queue may then go first.
    */
   next(conf: GroupConf, view: MemberView, mayBegin: (wanted: GroupConf) => boolean): GroupConf | null {
     if (this.#wishes.length === 0 && !this.#due) return null;
@@ -128,7 +132,7 @@ export class Changes {
     return null;
   }
 
-  /** These members are committed: a leader that was removed must answer before it goes. */
+  /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
   settle(conf: GroupConf, view: MemberView): void {
     const isPassing = [...conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
     if (isPassing) return;
@@ -139,7 +143,7 @@ export class Changes {
     });
   }
 
-  /** Another replica leads, or none. */
+  /** Fails all pending changes. Called when this replica loses leadership. */
   failAll(error: () => EraftError): void {
     for (const { done } of this.#wishes.splice(0)) done(error());
   }
@@ -150,11 +154,11 @@ function isSettled(conf: GroupConf, change: Wanted, view: MemberView): boolean {
     return changed(conf, change, view) === conf;
   } catch (error) {
     if (!EraftError.is(error)) throw error;
-    return false; // whoever asks for the next change tells why
+    return false; // `next` reports this error when it tries the change
   }
 }
 
-/** `conf` itself: it is settled. */
+/** Like `applyChange`, but calls `done` and returns `conf` itself if the request has finished, successfully or not. */
 function attempt(
   conf: GroupConf,
   { change, done, isTrial }: Wish,
@@ -174,7 +178,7 @@ function attempt(
   }
 }
 
-/** More voters, if the group lacks some and there are learners who keep up. Never from an odd number to an even one. */
+/** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
 export function promoted(conf: GroupConf, view: MemberView): GroupConf {
   const voters = having(conf, ROLE.voter).length;
   const ready = having(conf, ROLE.learner).filter((id) => view.keepsUp(id));
@@ -184,7 +188,10 @@ export function promoted(conf: GroupConf, view: MemberView): GroupConf {
   return withRoles(conf, new Map(ready.slice(0, wanted - voters).map((id) => [id, ROLE.voter])));
 }
 
-/** First those that are new are learners; when all of them keep up, one change has them vote, and the others go. */
+/**
+ * Adds the new replicas as learners. Once all have caught up, a single change promotes them and removes the other
+ * members.
+ */
 function placed(conf: GroupConf, nodes: readonly number[], view: MemberView): GroupConf | null {
   const wanted = new Map(nodes.map((node) => [node, replicaAt(conf, node)]));
   const missing = nodes.filter((node) => wanted.get(node) === 0);
@@ -199,7 +206,8 @@ function placed(conf: GroupConf, nodes: readonly number[], view: MemberView): Gr
   if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
     return conf;
   const ready = replicas.every((id) => conf.members.get(id)?.role === ROLE.voter || view.keepsUp(id));
-  // Who votes already may be away, perhaps for good: most of them have to be there, or nobody could decide anything any more.
+  // Existing voters may be down, perhaps permanently. The new configuration needs a connected quorum to commit
+  // anything.
   const there = replicas.filter((id) => view.isConnected(id)).length;
   if (!ready || 2 * there <= replicas.length) return null;
   const members = replicas.map((id) => [id, { uid: null, role: ROLE.voter, address: '' }] as const);
@@ -217,52 +225,56 @@ function dropped(conf: GroupConf, replica: ReplicaId): GroupConf {
   const members = new Map(conf.members);
   members.delete(replica);
   if (having({ ...conf, members }, ROLE.voter).length > 0) return { ...conf, members };
-  throw new EraftError('ERAFT_BAD_REQUEST', `the replica on node ${nodeOf(replica)} is the only one that votes`);
+  throw new EraftError('ERAFT_BAD_REQUEST', `cannot drop the replica on node ${nodeOf(replica)}: it is the only voter`);
 }
 
 function joined(conf: GroupConf, newcomer: Joining, view: MemberView): GroupConf {
   const { uid, address, again = false } = newcomer;
   const members = [...conf.members];
   if (members.some(([id, member]) => member.uid === uid && id === (newcomer.id ?? id))) return conf;
-  if (again) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this replica is no member of the cluster any more');
+  if (again) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
   const objection = whyNotIn(conf.level, newcomer);
   if (objection !== '') throw new EraftError('ERAFT_VERSION', objection);
   const unmet = members.find(([, member]) => member.uid === null);
   if (unmet !== undefined) {
-    const why = `replica ${unmet[0]} of this cluster has never run: start it first, or remove it (eraft node remove ${unmet[0]})`;
-    throw new EraftError('ERAFT_UNAVAILABLE', `nobody can join yet: ${why}`);
+    const why = `node ${unmet[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${unmet[0]})`;
+    throw new EraftError('ERAFT_UNAVAILABLE', `no node can join yet: ${why}`);
   }
-  // A learner from the same address has lost its disk, or it is not mounted. With shards it stays: it may come back with the only copies.
+  // A disconnected learner at the same address has lost its disk, or the disk is not mounted, so the joining node
+  // replaces it. A learner that has shards is kept, because it may return with their only copies.
   const givesWay = (id: ReplicaId, member: Member): boolean =>
     member.address === address && member.role === ROLE.learner && !view.isConnected(id) && !newcomer.isUsed(id);
   const kept = members.filter(([id, member]) => !givesWay(id, member));
   if (kept.length >= MEMBERS_MAX)
-    throw new EraftError('ERAFT_BAD_REQUEST', `this cluster has ${kept.length} members already: remove one first`);
+    throw new EraftError('ERAFT_BAD_REQUEST', `the cluster already has the maximum of ${kept.length} members; remove one first`);
   const id = Math.max(conf.nextId, ...members.map(([member]) => member + 1));
   if (newcomer.id !== undefined && newcomer.id !== id) throw notNext(conf, newcomer.id, id);
   const member: Member = { uid, role: ROLE.learner, address };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
 }
 
-/** Who is early may ask again: the nodes before it may be starting too. */
+/**
+ * Returns the error for a joining node whose certificate does not name the next node id. If its id is too high, the
+ * error is retryable, because the nodes with lower ids may be starting too.
+ */
 function notNext({ members }: GroupConf, named: ReplicaId, next: ReplicaId): EraftError {
   const why =
     named > next
-      ? `node ${next} has to join first`
+      ? `node ${next} must join first`
       : members.has(named)
-        ? 'that is a member with another data folder'
+        ? 'that node is a member with a different data directory'
         : 'that node was removed';
-  const message = `the certificate is that of node ${named}, and ${why}. To join as the next node: eraft cert node ${next} HOST`;
+  const message = `the certificate is for node ${named}, but ${why}. To join as the next node, run: eraft cert node ${next} HOST`;
   return new EraftError(named > next ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS', message);
 }
 
-/** Was it removed already? @throws EraftError ERAFT_BAD_REQUEST: it never was a member */
+/** @throws EraftError `ERAFT_BAD_REQUEST` if `id` never was a member. */
 function isGone(conf: GroupConf, id: ReplicaId): boolean {
   if (conf.members.has(id)) return false;
   if (isRemoved(conf, id)) return true;
   throw new EraftError(
     'ERAFT_BAD_REQUEST',
-    `there is no replica ${id} in this cluster, and never was: nothing was changed`,
+    `node ${id} has never been a member of this cluster; nothing was changed`,
   );
 }
 
@@ -272,23 +284,23 @@ function removed(conf: GroupConf, id: ReplicaId, view: MemberView): GroupConf | 
   members.delete(id);
   if (having({ ...conf, members }, ROLE.voter).length > 0) return promoted(changedOnce(conf, members), view);
   if (members.size === 0) {
-    throw new EraftError('ERAFT_BAD_REQUEST', `replica ${id} is the only one: it cannot be removed`);
+    throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
   }
-  // It alone votes, and others have just joined: the first one that keeps up votes in its place.
+  // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
   const heir = [...members].find(([other]) => view.keepsUp(other));
   return heir === undefined ? null : changedOnce(conf, members.set(heir[0], { ...heir[1], role: ROLE.voter }));
 }
 
 function replaced(conf: GroupConf, id: ReplicaId, by: ReplicaId, view: MemberView): GroupConf | null {
-  if (id === by) throw new EraftError('ERAFT_BAD_REQUEST', `replica ${id} cannot replace itself`);
+  if (id === by) throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} cannot replace itself`);
   const newcomer = conf.members.get(by);
   if (newcomer === undefined) {
-    throw new EraftError('ERAFT_BAD_REQUEST', `there is no replica ${by} in this cluster: have it join first (--join)`);
+    throw new EraftError('ERAFT_BAD_REQUEST', `node ${by} is not a member of this cluster; start it with --join first`);
   }
   if (isGone(conf, id)) return conf;
   const old = conf.members.get(id);
   const objection = view.isConnected(id) ? objectionTo(id, old?.role, by, newcomer.role, view) : '';
-  if (objection !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, since replica ${objection}`);
+  if (objection !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${objection}`);
   if (old?.role !== ROLE.voter || newcomer.role === ROLE.voter) return removed(conf, id, view);
   if (!view.keepsUp(by)) return null;
   const members = new Map(conf.members).set(by, { ...newcomer, role: ROLE.voter });
@@ -296,25 +308,31 @@ function replaced(conf: GroupConf, id: ReplicaId, by: ReplicaId, view: MemberVie
   return changedOnce(conf, members);
 }
 
-/** `id` runs: why nobody can mean that it goes. '': it can be. */
+/**
+ * Detects likely mistakes, such as swapped arguments, in a request to replace the running node `id`. Returns the
+ * explanation, or an empty string if the request is plausible.
+ */
 function objectionTo(id: ReplicaId, role = 0, by: ReplicaId, newRole: number, view: MemberView): string {
-  const advice = `Name the one that is to go first: eraft node replace ${by} ${id}`;
-  if (role === ROLE.learner) return `${id} has joined, and does not vote yet. ${advice}`;
-  if (newRole === ROLE.learner) return ''; // who is not connected may have joined this moment
-  if (!view.isConnected(by)) return `${id} runs, and replica ${by} does not. ${advice}`;
-  return `${by} votes already. To go on without ${id}: eraft node remove ${id}`;
+  const advice = `Name the node to remove first: eraft node replace ${by} ${id}`;
+  if (role === ROLE.learner) return `${id} has joined but is not a voter yet. ${advice}`;
+  if (newRole === ROLE.learner) return ''; // a disconnected learner may have only just joined
+  if (!view.isConnected(by)) return `${id} is running and node ${by} is not. ${advice}`;
+  return `${by} is already a voter. To remove node ${id}, run: eraft node remove ${id}`;
 }
 
-/** From now on, who is blank joins as new: so every member must have been met. */
+/**
+ * Returns `conf` with the given members, and marks it as changed by setting `nextId`. After the first change, an
+ * uninitialized node can only join under a new id, so every remaining member must have run at least once.
+ */
 function changedOnce(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
   const unmet = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);
   const [first] = unmet.filter((id) => members.has(id));
   if (first !== undefined) {
-    const others = `replicas ${unmet.join(' and ')} have never run, and none can be removed before the others`;
+    const others = `nodes ${unmet.join(' and ')} have never run, so none of them can be removed first`;
     const isCircle = unmet.some((id) => !members.has(id));
     const why = isCircle
-      ? `${others}: start all but one of them, if only for a moment, and remove them afterwards`
-      : `replica ${first} has never run: start it, or remove it first`;
+      ? `${others}: start all but one of them, at least briefly, and then remove them`
+      : `node ${first} has never run: start it, or remove it first`;
     throw new EraftError('ERAFT_UNAVAILABLE', why);
   }
   return { ...conf, members, nextId: Math.max(conf.nextId, ...[...conf.members.keys()].map((id) => id + 1)) };

@@ -2,7 +2,7 @@ import type { Logger } from '../../base/logger.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import type { Membership } from './membership.js';
 
-/** Says in the log who belongs to the cluster, and which feature level is in force, when that changes. */
+/** Logs changes of the cluster's members and of its feature level. */
 export class ConfNews {
   readonly #logger: Logger;
   readonly #membership: Membership;
@@ -16,17 +16,17 @@ export class ConfNews {
     this.#level = membership.conf.level.number;
   }
 
-  /** Returns whether there was news. */
+  /** Returns whether the members have changed since the last call. */
   tell(): boolean {
     const { id: replica, described, conf } = this.#membership;
     const { number, since } = conf.level;
     const isNews = described !== '' && described !== this.#members;
     if (isNews) {
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
-      this.#logger.info(`members of the cluster: ${described}`, { replica, voters });
+      this.#logger.info(`cluster members: ${described}`, { replica, voters });
     }
     if (number > this.#level) {
-      const what = `feature level ${number} is in force: versions of eraft before ${since} are refused from now on`;
+      const what = `feature level ${number} is now active; eraft versions before ${since} are refused`;
       this.#logger.info(what, { replica, featureLevel: number });
     }
     if (isNews) this.#members = described;

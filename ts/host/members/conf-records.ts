@@ -13,25 +13,27 @@ export interface ConfRecordsOptions {
   readonly membership: Members;
   readonly changes: Changes;
   readonly isConnected: (id: ReplicaId) => boolean;
-  /** The highest feature level that another replica understands; 0: it is away. */
+  /** Returns the highest feature level that a member supports, or zero if it is disconnected. */
   readonly levelMaxOf: (id: ReplicaId) => number;
-  /** The membership has changed, which corrected the uids of these replicas. */
+  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
   readonly onConf: (corrected: readonly ReplicaId[]) => void;
 }
 
-/** A record that a leader makes. */
+/** A configuration entry to propose, in the Raft core's form and encoded. */
 interface Next {
   readonly configuration: Configuration;
   readonly payload: Uint8Array;
 }
 
-/** The records of a log that say who belongs to the group: made by a leader, adopted by everybody once they are committed. */
+/**
+ * Tracks the configuration entries in a replica's log. The leader creates them, and each replica adopts them on commit.
+ */
 export class ConfRecords {
   readonly #o: ConfRecordsOptions;
   readonly #view: MemberView;
-  /** In the log, and not adopted yet. */
+  /** Configurations that are in the log but not adopted yet. */
   #waiting: { readonly index: number; readonly conf: GroupConf }[];
-  /** Of this leadership: its last record that must commit before another one of these is made. */
+  /** The leader's no-op entry or last configuration entry. It must commit before another configuration is proposed. */
   #after = 0;
 
   constructor(
@@ -46,37 +48,43 @@ export class ConfRecords {
     this.#waiting = found.filter(({ index }) => index > options.membership.index);
   }
 
-  /** As the core begins with them. Who has joined knows what is beyond its log. */
+  /**
+   * Returns the configurations with which the Raft core starts. A node that has just joined knows a configuration
+   * beyond the end of its log, so that index is capped at `lastIndex`.
+   */
   initial(lastIndex: number): readonly (readonly [index: number, conf: ConfState])[] {
     const { index, conf } = this.#o.membership;
     const adopted = [Math.min(index, lastIndex), confStateOf(conf)] as const;
     return [adopted, ...this.#waiting.map((waiting) => [waiting.index, confStateOf(waiting.conf)] as const)];
   }
 
-  /** By all that is in the log. */
+  /** The members of the adopted configuration and of all later ones in the log. */
   get circle(): Circle {
     const { members, nextId } = this.#o.membership.circle;
     const later = this.#waiting.flatMap(({ conf }) => [...conf.members.keys()]);
     return { members: [...new Set([...members, ...later])], nextId };
   }
 
-  /** The feature level that the log ends with, committed or not: who does not understand it cannot take this log. */
+  /** The feature level at the end of the log, committed or not. A node must support it to receive this log. */
   get level(): FeatureLevel {
     return (this.#waiting.at(-1)?.conf ?? this.#o.membership.conf).level;
   }
 
-  /** State and log are those of a snapshot now. */
+  /** Called after a snapshot has replaced the log. */
   clear(): void {
     this.#waiting = [];
   }
 
-  /** The log now ends with record `index`. @param payload - null: it says nothing of members */
+  /**
+   * Called when the entry at `index` has become the end of the log.
+   * @param payload - The encoded configuration, or null for other kinds of entry.
+   */
   appended(index: number, payload: Uint8Array | null): void {
     while ((this.#waiting.at(-1)?.index ?? 0) >= index) this.#waiting.pop();
     if (payload !== null) this.#waiting.push({ index, conf: decodeGroupConf(payload) });
   }
 
-  /** Everything up to `index` may be applied. */
+  /** Adopts the configurations up to `index`, which must be committed. */
   adoptUpTo(index: number): void {
     for (;;) {
       const [first] = this.#waiting;
@@ -88,17 +96,18 @@ export class ConfRecords {
     }
   }
 
-  /** @param index - of the first record of its term */
+  /** @param index - The index of the leader's no-op entry. */
   newLeadership(index: number): void {
     this.#o.membership.newLeadership();
     this.#after = index;
   }
 
   /**
-   * A leader that has committed in its term goes on with a change of members, spreads the uids and addresses that it can vouch for, or
-   * begins a change that is wanted. null: there is nothing to say, or it has to wait.
+   * Returns the configuration that the leader should propose now, or null if there is none or it has to wait. In order
+   * of priority, it leaves a joint configuration, publishes new directory ids, addresses or a feature level, or starts
+   * a requested change.
    *
-   * @param mayChange - false: as a split is under way, members stay as they are
+   * @param mayChange - False while a split is in progress, which freezes the membership.
    */
   next(node: RaftNode, mayChange: boolean): Next | null {
     if (!mayChange || this.#isWaiting(node)) return null;
@@ -106,20 +115,26 @@ export class ConfRecords {
     const ending = node.endChange();
     if (ending !== null) return nextOf(membership.conf, membership.conf, ending);
     const mayBegin = (conf: GroupConf) => typeof node.beginChange(confStateOf(conf)) !== 'string';
-    // What is known comes first: nobody can join as long as those who founded the cluster are not known.
+    // Publishing comes first, because no node can join until the directory ids of the initial cluster are recorded.
     const wanted = membership.propose(levelMaxOf) ?? changes.next(membership.conf, this.#view, mayBegin);
     if (wanted === null) return null;
     const configuration = node.beginChange(confStateOf(wanted));
     return typeof configuration === 'string' ? null : nextOf(membership.conf, wanted, configuration);
   }
 
-  /** Why this replica cannot split the group now: the new one begins with the members that are the newest then. '': it can. */
+  /**
+   * Returns the reason why the group cannot split now, or an empty string. The child inherits the members, so they must
+   * not be changing.
+   */
   objectionToSplit(node: RaftNode): string {
-    if (node.role !== 'leader') return 'this replica does not lead';
-    return this.#isWaiting(node) || isPassing(this.#o.membership.conf) ? 'members are changing' : '';
+    if (node.role !== 'leader') return 'this replica is not the leader';
+    return this.#isWaiting(node) || isPassing(this.#o.membership.conf) ? 'a membership change is in progress' : '';
   }
 
-  /** Is there anything of its own that the leader has to see committed first? */
+  /**
+   * Returns true unless this replica is the leader, is not transferring leadership, and has no uncommitted no-op or
+   * configuration.
+   */
   #isWaiting({ role, successor, commit }: RaftNode): boolean {
     return role !== 'leader' || successor !== 0 || commit < this.#after || this.#waiting.length > 0;
   }
@@ -130,7 +145,7 @@ export class ConfRecords {
   }
 }
 
-/** Who leaves is still named while the group passes from one configuration to the other. */
+/** Members that are leaving stay listed while the configuration is joint. */
 function nextOf(now: GroupConf, wanted: GroupConf, configuration: Configuration): Next {
   const all = { ...wanted, parent: 0, members: new Map([...now.members, ...wanted.members]) };
   return { configuration, payload: encodeGroupConf(inRolesOf(all, configuration)) };

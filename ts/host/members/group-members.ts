@@ -3,23 +3,26 @@ import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Circle } from './witnesses.js';
 
-/** What is known here of those who belong to a group. */
+/**
+ * A replica's view of its group's members. `Membership` implements it for the meta group, and `ShardMembers` for
+ * shards.
+ */
 export interface Members {
-  /** Of the replica here. */
+  /** The id of the local replica. */
   readonly id: ReplicaId;
   readonly build: Build;
-  /** What a blank record of ours carries. */
+  /** The payload of the no-op entries that this replica creates as leader. */
   readonly drawn: Uint8Array;
-  /** As committed. */
+  /** The latest committed configuration. */
   readonly conf: GroupConf;
-  /** Of the last conf record that was adopted. */
+  /** The log index of `conf`. */
   readonly index: number;
   readonly circle: Circle;
-  /** Conf record `index` is committed. Returns the replicas whose uid here was another one. */
+  /** Adopts the committed configuration at `index`. Returns the members whose recorded directory id it has changed. */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[];
   newLeadership(): void;
-  /** What a leader should make known of them; null: nothing new. */
+  /** Returns a configuration with updated member details for the leader to propose, or null if nothing has changed. */
   propose(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
-  /** This leader has made a record that names them. */
+  /** Called when this leader has proposed a configuration. */
   proposed(): void;
 }

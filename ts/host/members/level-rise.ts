@@ -2,19 +2,20 @@ import { type Build, type FeatureLevel, highestOf } from '../../base/feature-lev
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
-// SAFETY: the feature level rises while replicas are exchanged for newer or older ones.
-// Claim:   what a level brings is never given to a version that does not understand it.
-// Why:     a leader raises the level only while every member is connected and has said that it understands the higher one; a change of
-//          members is a record like this one, and only one of them is under way. Whoever comes later, or comes back with an older
-//          version, meets the level: when it opens its folder (kv/data-folder.ts), when it asks to join (changes.ts), at the handshake
-//          with whoever has the record in its log (transport/handshake.ts), and in the record itself, which it does not take
-//          (inbound.ts). Once the record is committed, connections with older versions end (admission.ts).
-// Rests:   a leader uses what a level brings only when the record is committed, so it follows that record in every log.
-// Checked: test/kv/upgrades.test.ts
+// SAFETY: the feature level rises while nodes are being upgraded or downgraded.
+// Claim:   a level's features never reach a version that does not support them.
+// Why:     a leader raises the level only while every member is connected and has announced support for it. The raise
+//          is a configuration entry, so it cannot overlap a membership change. A node that joins later, or returns with
+//          an older version, is checked against the level when it opens its data directory (ts/kv/data-folder.ts), when
+//          it asks to join (ts/host/members/changes.ts), in the handshake (ts/transport/handshake.ts), and when it
+//          receives the entry (ts/host/log/inbound.ts). Once the entry commits, connections to older versions are
+//          closed (ts/host/members/admission.ts).
+// Assumes: a leader uses a level's features only after the entry has committed, so they follow that entry in every log.
+// Tested:  test/kv/upgrades.test.ts
 /**
- * The level that the members can go on in: the highest that all of them and this leader understand, and never a lower one than now.
+ * Returns the highest level that this leader and all members support, but never less than the current level.
  *
- * @param levelMaxOf - what that member understands; 0: it is away
+ * @param levelMaxOf - Returns the highest level that a member supports, or zero if it is disconnected.
  */
 export function risen(
   { level, members }: GroupConf,

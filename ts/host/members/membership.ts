@@ -12,76 +12,82 @@ import type { ReplicaId } from '../../raft/messages.js';
 import { risen } from './level-rise.js';
 import type { Circle } from './witnesses.js';
 
-/** What a replica is to its cluster. */
+/** A node's relationship to its cluster. */
 export type Standing =
-  | 'member' // votes and acknowledges
-  | 'blank' // has never voted or acknowledged; asks before it does
-  | 'stranger' // the cluster knows another uid in its place
-  | 'removed'; // the cluster goes on without it
+  | 'member' // votes and acknowledges entries
+  | 'blank' // has never voted or acknowledged; checks its identity with its peers first
+  | 'stranger' // the cluster records a different directory id for this node id
+  | 'removed'; // was removed from the cluster
 
 export interface MembershipStart {
   readonly id: ReplicaId;
   readonly uid: Uid;
-  /** Where replicas reach each other, as the options say. */
+  /** The peer addresses from this node's options. */
   readonly addresses: ReadonlyMap<ReplicaId, string>;
   readonly blank: boolean;
-  /** The first members, from the options; what the disk says beats it. */
+  /** The initial cluster from this node's options. A saved configuration overrides it. */
   readonly founders: readonly ReplicaId[];
-  /** As `encodeGroupConf` wrote it; undefined: nothing on disk yet. */
+  /** The encoded configuration on disk, or undefined if none has been saved. */
   readonly saved: Uint8Array | undefined;
-  /** What a running cluster said when it took this replica in: instead of the first members, until something is on disk. */
+  /** The configuration received on joining a running cluster. It replaces the initial cluster until one is saved. */
   readonly joined?: GroupConf | undefined;
-  /** Of the last conf record that is in `saved` or `joined`; 0: none. */
+  /** The log index of `savedConf` or `joined`, or zero if there is neither. */
   readonly index: number;
-  /** 32 hex digits: the id of a cluster that begins under this replica. */
+  /** 32 random hexadecimal digits, which become the cluster id if this node is the first leader. */
   readonly drawn: string;
   readonly build: Build;
 }
 
-// SAFETY: a disk that was emptied, under an id that has lived.
+// SAFETY: a node's disk is wiped, and the node restarts with its old id.
 //
-// Claim:   a replica that may have forgotten a vote or an acknowledgement neither votes nor acknowledges.
-// Why:     A disk gets a random uid when it is formatted, and is marked as lived (setMemberKnown, durably) before its first
-//          vote or acknowledgement; until then it is blank and takes no part at all: the host gives the core no messages
-//          and carries none of its own. A blank replica becomes a member when `askedOf` = n - majority + 1 other replicas
-//          have told it that they hold its uid, on their disks, for its place. Each replica holds one uid for a place: the
-//          first that it met, or the one that a committed conf record names. Suppose that a replica with uid A has lived,
-//          its disk is emptied, and it returns as B. A was held by n - majority + 1 = ceil(n / 2) others, B needs as
-//          many of the n - 1 others, and 2 · ceil(n / 2) > n - 1: the two sets meet, and where they meet B is refused.
-//          So B never becomes a member. The argument survives other emptied disks as long as the two sets meet in one that
-//          was not: they meet in at least 2 · ceil(n / 2) - (n - 1), so it survives one more for odd n above 3.
-// And:     conf records spread what is known to replicas that never met A. A leader names a uid in one only when its
-//          replica says that it has lived (blank = false), hence has passed the question above; so a conf record never
-//          names B. A conf record beats what a replica had noted of a place by itself, as that may be a replica that came
-//          and went before it lived.
-// And:     a snapshot carries what its maker held, met or committed; who installs it notes a uid from it only where it holds
-//          none (`note`), as if it had met that replica then. Whoever holds A keeps it, so B gains nothing there; and of
-//          A's holders none can have told B.
-// Rests:   an answer leaves only when it is durable (`knownUid` comes from #durable); a uid that contradicts what is held is
-//          refused at the handshake (transport/handshake.ts), so nothing of such a replica reaches the core.
-// Until:   a member is changed for the first time (`nextId` is not 0). From then on every member was named by a committed record with
-//          its uid, under an id that nobody had before: who was emptied is refused, and joins anew under another id.
-// Not:     the other condition that one could accept, a leader that has committed in its term: such a leader has a majority
-//          behind it, so n - majority + 1 others are up and can answer, and the rule above lacks only their connection. To
-//          accept the leader's word alone would need its log to be held before the first vote, for nothing gained.
-// Checked: test/host/membership.test.ts, test/kv/emptied-disk.test.ts.
+// Claim:   a node that may have forgotten a vote or an acknowledgement neither votes nor acknowledges.
+// Why:     a data directory gets a random id (uid) when it is created, and is durably marked as initialized before its
+//          first vote or acknowledgement. Until then, its Raft cores neither receive nor send messages. An
+//          uninitialized node becomes a member once `requiredConfirmations` = n - quorum + 1 = ceil(n / 2) peers have
+//          confirmed that they durably record its uid for its node id. Each peer records one uid per node id: the first
+//          that it saw, or the one in a committed configuration.
+//
+// Suppose that a node with uid A was admitted, is wiped, and returns with uid B. A was recorded by ceil(n / 2) of the n
+// - 1 peers, and B needs as many. Since 2 · ceil(n / 2) > n - 1, the two sets overlap, and a peer in the overlap
+// refuses B. So B is never admitted. The overlap has at least 2 · ceil(n / 2) - (n - 1) peers, so for odd n above 3 the
+// argument survives one more wiped disk.
+//
+// Configuration entries spread uids to nodes that never saw A. A leader includes a uid only if that node has reported
+// itself as initialized, and thus passed the check above, so no configuration names B. A committed uid overrides a
+// locally recorded one, which may belong to a directory that was never admitted.
+//
+// A snapshot carries all uids that its creator recorded. The receiver takes a uid from it only for nodes that it has
+// none for (`adoptSnapshotConf`), as if it had seen them itself. A peer that records A keeps A, so B gains nothing.
+//
+// After the first membership change (`nextId` is not zero), each member is named with its uid in a committed
+// configuration, and ids are never reused. A wiped node is then refused, and must join under a new id.
+//
+// Confirmation by an established leader alone is deliberately not accepted. Such a leader implies that n - quorum + 1
+// peers are up and can confirm anyway, and it would require copying the leader's log before the first vote.
+//
+// Assumes: a peer confirms only uids that are durable (`durableUidOf`). A uid that contradicts the recorded one is
+//          refused in the handshake (ts/transport/handshake.ts), so no message of that node reaches a Raft core.
+// Tested:  test/host/membership.test.ts, test/kv/emptied-disk.test.ts
 export class Membership {
   readonly id: ReplicaId;
   readonly uid: Uid;
   readonly build: Build;
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
-  /** What a blank record of ours carries: it names the cluster, if it is the first of the log. */
+  /** The payload of this node's no-op entries. That of the first entry in the log becomes the cluster id. */
   readonly drawn: Uint8Array;
-  /** The id of the cluster, as applied here; '' while it has none. */
+  /** The cluster id, or an empty string until the entry that defines it is applied here. */
   cluster = '';
-  /** Of the last conf record that was adopted. */
+  /** The log index of the last adopted configuration. */
   index: number;
-  #conf: GroupConf; // as committed; uids that were noted by this replica alone fill its gaps
+  // The committed configuration, with missing uids filled in from the hellos that this node has received.
+  #conf: GroupConf;
   readonly #durable: Map<ReplicaId, Uid | null>;
-  readonly #lived = new Map<ReplicaId, PeerHello>(); // said so themselves, to this process
-  readonly #confirmed = new Set<ReplicaId>(); // named with this uid by a conf record of this leadership
+  // Peers that have reported themselves as initialized since this process started.
+  readonly #lived = new Map<ReplicaId, PeerHello>();
+  // Nodes whose uid is in a configuration committed since this node last became leader.
+  readonly #confirmed = new Set<ReplicaId>();
   readonly #answers = new Set<ReplicaId>();
-  /** Whose logs are damaged, with the process that said so: they may lack records that name the members. */
+  /** Peers under log repair, with the incarnation that reported it. They may have lost configuration entries. */
   readonly #damaged = new Map<ReplicaId, string>();
   #owesMembers = false;
   #standing: Standing;
@@ -104,22 +110,22 @@ export class Membership {
     return this.#standing;
   }
 
-  /** Nobody above it has belonged to the group, as far as is known here. */
+  /** The highest id that any member is known to have had. */
   get newestId(): ReplicaId {
     return Math.max(this.#conf.nextId - 1, ...this.#conf.members.keys());
   }
 
-  /** As committed here. */
+  /** The latest committed configuration. */
   get conf(): GroupConf {
     return this.#conf;
   }
 
-  /** Everybody who belongs to the group, ascending. */
+  /** The ids of all members, in ascending order. */
   get ids(): readonly ReplicaId[] {
     return [...this.#conf.members.keys()].sort((a, b) => a - b);
   }
 
-  /** As logs name them; '' while the group passes from one configuration to the next. */
+  /** The voters and learners, formatted for logs. Empty during a joint configuration. */
   get described(): string {
     if ([...this.#conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0)) return '';
     const inRole = (role: number): string =>
@@ -128,7 +134,7 @@ export class Membership {
     return `voters ${voters}${learners === '' ? '' : `; learners ${learners}`}`;
   }
 
-  /** Are the first members still all there is? */
+  /** True until the first membership change. */
   get isFounding(): boolean {
     return this.#conf.nextId === 0;
   }
@@ -137,7 +143,7 @@ export class Membership {
     return { members: this.ids, nextId: this.#conf.nextId };
   }
 
-  /** How many other replicas must have noted our uid before we take part. */
+  /** The number of peers that must have recorded this node's uid before it may participate. */
   get askedOf(): number {
     const n = this.#conf.members.size;
     return n === 1 || !this.isFounding ? 0 : n - (Math.floor(n / 2) + 1) + 1;
@@ -147,18 +153,21 @@ export class Membership {
     return this.#answers.size;
   }
 
-  /** null: a member that nobody has met; undefined: no member. */
+  /** Returns a member's uid, null if that is not known yet, or undefined if `id` is not a member. */
   uidOf(id: ReplicaId): Uid | null | undefined {
     const member = this.#conf.members.get(id);
     return id === this.id && member !== undefined ? this.uid : member?.uid;
   }
 
-  /** Where other replicas reach it; '': not known. */
+  /** Returns a node's most likely peer address, or an empty string if none is known. */
   addressOf(id: ReplicaId): string {
     return this.addressesOf(id)[0] ?? '';
   }
 
-  /** As the options say, until a member is changed; then as the members say, or as the options do if all have moved at once. */
+  /**
+   * Returns a node's peer addresses, the most likely first. The options take precedence until the first membership
+   * change. After that the committed address does, and the options are a fallback in case all nodes have moved at once.
+   */
   addressesOf(id: ReplicaId): readonly string[] {
     const said = this.#conf.members.get(id)?.address ?? '';
     const given = this.#addresses.get(id) ?? '';
@@ -166,12 +175,12 @@ export class Membership {
     return [...new Set(known.filter((address) => address !== ''))];
   }
 
-  /** What our disk holds for the place of `id`: all that may be told to it. */
+  /** Returns the uid that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
   knownUid(id: ReplicaId): Uid | null {
     return this.#durable.get(id) ?? null;
   }
 
-  /** An admitted hello. Returns true when there is something new to save. */
+  /** Processes an accepted hello. Returns true if the configuration has changed and must be saved. */
   onHello(theirs: PeerHello): boolean {
     const { replica, uid } = theirs;
     const member = this.#conf.members.get(replica);
@@ -188,7 +197,7 @@ export class Membership {
     return true;
   }
 
-  /** May a blank replica go on as a member? The caller marks the disk first, then calls `admit`. */
+  /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
   get mayBeAdmitted(): boolean {
     const asks = this.#standing === 'blank' || (this.#standing === 'stranger' && !this.#isReplaced);
     const isKnown = this.isFounding ? this.#answers.size >= this.askedOf : this.knownUid(this.id) === this.uid;
@@ -199,17 +208,19 @@ export class Membership {
     this.#standing = 'member';
   }
 
-  /** Somebody says that another uid is held in our place. Enough others that hold ours make it undone. */
+  /**
+   * Called when a peer records a different uid for this node. Enough confirmations from other peers can still admit it.
+   */
   disown(): void {
     if (this.#standing === 'blank') this.#standing = 'stranger';
   }
 
-  /** What to write; `saved` must be called with the same bytes once they are durable. */
+  /** Returns the bytes to persist. Call `onSaved` with the same bytes once they are durable. */
   encode(): Uint8Array {
     return encodeGroupConf(this.#conf);
   }
 
-  /** These bytes are on disk. Returns true when there is something new to tell. */
+  /** Called when `bytes` are durable. Returns true if a durable uid has changed, so that hellos must be sent again. */
   saved(bytes: Uint8Array): boolean {
     let changed = false;
     for (const [id, uid] of uidsOf(decodeGroupConf(bytes))) {
@@ -219,22 +230,21 @@ export class Membership {
     return changed;
   }
 
-  /** A new leadership: what earlier leaders spread may have missed somebody, so all is said once more. */
+  /** Makes the new leader publish all uids again, because earlier leaders may not have reached every node. */
   newLeadership(): void {
     this.#confirmed.clear();
     this.#owesMembers = this.#damaged.size > 0;
   }
 
-  /** This leader has made a record that names the members. */
   proposed(): void {
     this.#owesMembers = false;
   }
 
   /**
-   * What a leader should spread now: every uid and address that it can vouch for, and the level that all understand. null: it would say
-   * nothing new.
+   * Returns a configuration with the uids and addresses that this leader has verified, and the highest feature level
+   * that all members support. Returns null if there is nothing new to publish.
    *
-   * @param levelMaxOf - the highest level that another member understands; 0: it is away
+   * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
    */
   propose(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
     const others = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
@@ -244,7 +254,7 @@ export class Membership {
       news ||=
         this.#addressNow(id) !== address || (this.isFounding && !this.#confirmed.has(id) && this.#uidNow(id) !== null);
     }
-    if (!news) return null; // as in nearly every turn
+    if (!news) return null; // the common case
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
       id,
       { ...member, uid: this.isFounding ? this.#uidNow(id) : member.uid, address: this.#addressNow(id) },
@@ -261,9 +271,10 @@ export class Membership {
   }
 
   /**
-   * Conf record `index` is committed: what it names holds from now on. Who joined knows newer ones than those that it catches up with.
+   * Adopts the committed configuration at `index`. Ignores older ones, which a newly joined node sees while catching
+   * up.
    *
-   * @returns the replicas whose uid here was another one: connections with them are to be ended
+   * @returns The peers whose recorded uid has changed. The caller must disconnect them.
    */
   adopt(conf: GroupConf, index: number): ReplicaId[] {
     if (index <= this.index) return [];
@@ -281,14 +292,14 @@ export class Membership {
     return corrected.filter((id) => id !== this.id);
   }
 
-  /** What a snapshot says of members; uids of it are noted where nothing is known. */
+  /** Adopts the configuration of a snapshot. In the initial cluster, uids that are already recorded here are kept. */
   note(conf: GroupConf, index: number): void {
     this.index = index;
     this.#conf = this.#noted(conf);
     this.#judgeSelf();
   }
 
-  /** What `encode` would give after `note`. */
+  /** Returns what `encode` would return after `adoptSnapshotConf`. */
   noting(conf: GroupConf): Uint8Array {
     return encodeGroupConf(this.#noted(conf));
   }
@@ -313,7 +324,7 @@ export class Membership {
     else if (this.#isReplaced) this.#standing = 'stranger';
   }
 
-  /** The membership itself names another uid in our place, or none. */
+  /** True if the configuration has a different uid for this node, or does not list it. */
   get #isReplaced(): boolean {
     const own = this.#conf.members.get(this.id);
     return own === undefined || (own.uid !== null && own.uid !== this.uid);

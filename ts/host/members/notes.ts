@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Storage } from '../../storage/index.js';
 import type { Membership } from './membership.js';
 
-/** After something could not be noted for want of space. */
+/** The delay before a write that failed on a full disk is retried. */
 const AGAIN_MS = 1_000;
 
 export interface NotesOptions {
@@ -13,7 +13,7 @@ export interface NotesOptions {
   readonly membership: Membership;
 }
 
-/** What this disk holds of who belongs to the group, and of this replica's own part in it. */
+/** Persists the meta group's configuration, and this node's admission and repair marks. */
 export class Notes {
   readonly #o: NotesOptions;
   #saving: { ticket: number; bytes: Uint8Array }[] = [];
@@ -23,19 +23,19 @@ export class Notes {
     this.#o = options;
   }
 
-  /** Was there no space for something? */
+  /** True if a write failed on a full disk and has not succeeded since. */
   get isOwed(): boolean {
     return this.#againAt !== Number.NEGATIVE_INFINITY;
   }
 
-  /** Has the members written as they are known now. */
+  /** Submits the current configuration to the WAL. */
   saveMembers(): void {
     const { storage, membership, group } = this.#o;
     const bytes = membership.encode();
     this.#saving.push({ ticket: storage.log.saveConf(group, membership.index, bytes), bytes });
   }
 
-  /** Everything up to `ticket` is on disk. True: there is something new to tell the others. */
+  /** Called when the WAL is durable up to `walSeq`. Returns true if a durable uid has changed and must be announced. */
   saved(ticket: number): boolean {
     let isNews = false;
     while ((this.#saving[0]?.ticket ?? Number.POSITIVE_INFINITY) <= ticket) {
@@ -46,9 +46,9 @@ export class Notes {
   }
 
   /**
-   * Writes what has to be on disk before anything follows from it. False: there is no space now. It is to be tried again.
+   * Runs a synchronous durable write. Returns false if the disk is full, in which case the caller must try again later.
    *
-   * @throws EraftError when that cannot be written; with others there, a full disk is waited for instead
+   * @throws EraftError if the write fails for another reason, or if the disk of a single-node cluster is full.
    */
   write(write: () => void): boolean {
     const { clock, membership } = this.#o;

@@ -2,18 +2,18 @@ import { KNOWN_BOOTS_MAX, type PeerHello, type Uid } from '../../proto/peer-hell
 import type { ReplicaId } from '../../raft/messages.js';
 import type { OpeningStore } from '../../storage/index.js';
 
-/** What `OpeningStore.current` tells when openings are not noted. */
+/** The current incarnation that a storage reports if it does not record incarnations. */
 const NONE = '0'.repeat(16);
-/** Those that were given back the longest ago are forgotten. */
+/** The number of recovered incarnations that are remembered. The oldest are dropped first. */
 const ACCOUNTED_MAX = 1024;
 
 interface Met {
   readonly uid: Uid;
-  /** The latest last. */
+  /** Oldest first. */
   readonly boots: readonly string[];
 }
 
-/** What the folder keeps. */
+/** The state that is stored as JSON in the data directory. */
 interface Notes {
   readonly met: readonly (readonly [ReplicaId, Met])[];
   readonly accounted: readonly string[];
@@ -21,35 +21,40 @@ interface Notes {
 
 const NO_NOTES: Notes = { met: [], accounted: [] };
 
-// SAFETY: a data folder that was replaced by an older copy of itself.
+// SAFETY: a data directory is replaced by an older copy of itself (rollback detection).
 //
-// Claim:   a replica does not go on from a copy that has forgotten what it has promised to somebody who is there to tell.
-// Why:     Each opening of a folder draws a number (`boot`) and notes it there, durably, before it says anything. Everybody notes the
-//          numbers that they meet of each other replica, and tells them in every hello: the latest one counts. A folder that was only opened
-//          again knows all of its numbers. A copy does not know those that were drawn after it was made, under which it may
-//          have voted and acknowledged. So whoever hears a number that its folder does not know is treated as one
-//          whose log was damaged, by nobody knows how much (repair.ts): it asks all others, and takes from the leader what it lacks.
-// And:     a number is followed by a newer one only when that replica has shown (`continues`) that it knows the old one, or has been
-//          given everything back. So the copy hears of it however often it is started.
-//          Once it has been given everything back, it accounts for the earlier numbers, too: an old copy of another replica may
-//          remember one of those as the latest, and two replicas that doubt would wait for each other.
-// Rests:   hellos come before anything else on a connection; the number of a replica with another uid is not told to it.
-// Not:     promises made to replicas that are all away, or that have never met this one since the copy was made: nobody can tell then. Nor
-//          those that were made between a copy and the next start: a copy of the folder of a running replica, as a snapshot of its
-//          volume is, knows the number under which they were given. Nor what a replica had no time to note, some milliseconds behind
-//          the first hello. So copies must not be used (docs/operations.md).
-// Checked: test/host/openings.test.ts, test/embed/old-folder.test.ts, the simulator's old folders
+// Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that saw
+//          a later incarnation.
+// Why:     each start of a data directory picks a random incarnation id, and stores it durably before sending anything.
+//          Every node records the incarnations of each peer, and repeats them in its hellos to that peer; the latest
+//          one counts. A directory that was merely restarted knows all of its incarnations. A copy does not know those
+//          that started after it was made, and that may have voted or acknowledged. A node that receives an unknown
+//          incarnation therefore starts log repair for a loss of unknown extent (ts/host/members/repair.ts).
+//
+// A peer records a newer incarnation only after the node has confirmed that it knows the previous one, or has been
+// repaired. The copy is therefore detected however often it restarts. After the repair, the node also accepts all the
+// earlier incarnations as its own. Otherwise a rolled-back peer could report one of them as the latest, and two nodes
+// under repair would wait for each other.
+//
+// Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
+//          uid.
+// Tested:  test/host/openings.test.ts, test/embed/old-folder.test.ts, and the simulator's rollback faults
+//
+// A rollback is not detected in the following cases, so copies must never be used (docs/operations.md):
+// - All peers that saw a later incarnation are down, or there are none.
+// - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
+// - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
 export class Openings {
-  /** Of this process, 16 hexadecimal digits. */
+  /** The incarnation id of this process: 16 hexadecimal digits. */
   readonly boot: string;
   readonly #store: Pick<OpeningStore, 'has' | 'setNotes'>;
   readonly #met: Map<ReplicaId, Met>;
   readonly #told = new Map<ReplicaId, readonly string[]>();
   readonly #said = new Map<ReplicaId, string | null>();
-  /** Openings that this folder has not been through, and whose promises it keeps all the same. */
+  /** Incarnations that this directory did not run, but whose acknowledged state log repair has restored. */
   readonly #accounted: Set<string>;
 
-  /** @param drawn - for a storage that notes no openings */
+  /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
   constructor(store: Omit<OpeningStore, 'setDoubt'>, drawn: string) {
     this.#store = store;
     this.boot = store.current === NONE ? drawn : store.current;
@@ -59,13 +64,16 @@ export class Openings {
     this.#accounted = new Set(kept.accounted);
   }
 
-  /** What to tell replica `id`, whose uid is `uid`, of itself. */
+  /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `uid`. */
   knownOf(id: ReplicaId, uid: Uid | null): readonly string[] {
     const met = this.#met.get(id);
     return met !== undefined && met.uid === uid ? met.boots : [];
   }
 
-  /** What replica `id` has told of this one, if this folder has been through it. */
+  /**
+   * Returns the latest incarnation of this node that peer `id` has reported, if this directory knows it. Otherwise
+   * null.
+   */
   continuedFrom(id: ReplicaId): string | null {
     const told = this.#told.get(id)?.at(-1);
     const known = told !== undefined && this.#knows(told) ? told : null;
@@ -73,13 +81,16 @@ export class Openings {
     return known;
   }
 
-  /** Is replica `id` to hear that its number is known here? Hellos that cross do not say so, and it would go on with the old one. */
+  /**
+   * Returns whether peer `id` still needs confirmation of the incarnation that it reported. Hellos that cross in flight
+   * lack it, and without it the peer would never record the current incarnation.
+   */
   owesHello(id: ReplicaId): boolean {
     const told = this.#told.get(id)?.at(-1);
     return told !== undefined && told !== this.boot && told !== this.#said.get(id) && this.#knows(told);
   }
 
-  /** Returns why this folder must have forgotten something; '' = nobody says so. */
+  /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
   onHello({ replica, uid, boot, knownBoots, continues }: PeerHello): string {
     const met = this.#met.get(replica);
     const before = met?.uid === uid ? met.boots : [];
@@ -92,12 +103,13 @@ export class Openings {
     if (known === undefined) return '';
     this.#told.set(replica, knownBoots);
     if (this.#knows(known)) return '';
-    return `replica ${replica} remembers a start of this replica (${known}) that its data folder does not know: the folder is an older copy`;
+    return `node ${replica} saw an incarnation of this node (${known}) that the data directory does not know, so the directory is an older copy`;
   }
 
   /**
-   * Everything that was promised under the numbers told so far is here again. Before the folder says that it has forgotten
-   * nothing: else whoever has not heard so before the next start would remind it of the same number again.
+   * Accepts all incarnations reported so far as this directory's own, once log repair is complete. Call it before
+   * clearing the repair mark. Otherwise a peer could report the same incarnation after a restart, and trigger another
+   * repair.
    */
   accountForAll(): void {
     const forgotten = [...this.#told.values()].flat().filter((told) => !this.#knows(told));

@@ -6,14 +6,16 @@ import type { PeerBook } from '../peers/book.js';
 import type { Membership } from './membership.js';
 import type { Repair } from './repair.js';
 
-/** What a replica knows of its cluster. */
+/** The state from which the warnings are derived. */
 interface Known {
   readonly membership: Membership;
   readonly book: PeerBook;
   readonly repair: Repair;
 }
 
-/** What the operator of a replica should know of its place in the cluster: said in the log once, and in its status as long as it holds. */
+/**
+ * Warnings for the operator about a node's membership. They are logged once, and shown in the status while they apply.
+ */
 export class Remarks {
   readonly #id: ReplicaId;
   readonly #logger: Logger;
@@ -25,7 +27,10 @@ export class Remarks {
     this.#logger = logger;
   }
 
-  /** The one that matters most; '' = there is nothing to know. @param runsTwice - where the same folder runs, too */
+  /**
+   * Returns the most important warning, or an empty string if there is none.
+   * @param duplicateNodeWarning - Non-empty if another process runs with a copy of this data directory.
+   */
   of(known: Known, runsTwice: string, isLetGo: boolean): string {
     const own = this.#expelled || this.#unheard || runsTwice;
     return own || this.#ofRepair(known) || (isLetGo ? this.letGo : '') || lonely(known);
@@ -34,45 +39,45 @@ export class Remarks {
   #ofRepair({ membership, repair: { problem } }: Known): string {
     const { voters, learners } = confStateOf(membership.conf);
     if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#id)) return problem;
-    const advice = `go on with the folder of replica ${learners.join(', ')}, which holds a copy (eraft recover)`;
-    return `${problem}. But no other replica votes, so nobody can lead and give anything back: ${advice}`;
+    const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
+    return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
   }
 
-  /** Who is removed while it is away hears that from the others alone. */
+  /** The warning for a node that was removed while it was disconnected, and learns so only from its peers' refusals. */
   get letGo(): string {
     return (
-      `the other replicas say that replica ${this.#id} is no member of their cluster. If it was removed ` +
-      '(eraft node list shows who belongs to it), stop it and delete its data folder'
+      `peers report that node ${this.#id} is not a member of their cluster. If it was removed ` +
+      '(check with eraft node list), stop it and delete its data directory'
     );
   }
 
   removed(): void {
     this.#expelled =
-      `replica ${this.#id} was removed from its cluster, and takes no part any more: stop it and delete its data folder. ` +
-      'To bring this machine back, start it with an empty folder and --join';
+      `node ${this.#id} was removed from the cluster and no longer participates: stop it and delete its data directory. ` +
+      'To add this machine again, start it with an empty data directory and --join';
     this.#logger.warn(this.#expelled, { event: 'removed' });
   }
 
   disowned(why: string, uid: Uid): void {
     this.#expelled =
-      `replica ${this.#id} takes no part: ${why}. Its data folder was emptied or exchanged; ` +
-      'put its own back, or have it join anew (--join)';
+      `node ${this.#id} does not participate: ${why}. Its data directory was wiped or replaced; ` +
+      'restore the original directory, or join as a new node (--join)';
     this.#logger.error(this.#expelled, { event: 'identity-mismatch', code: 'ERAFT_REPLICA_UNKNOWN', uid });
   }
 
-  /** @param problem - why nobody can call; '' = they can */
+  /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
   onListening(problem: string): void {
-    this.#unheard = problem === '' ? '' : `${problem}. It is tried again every second; other replicas cannot call`;
-    if (problem === '') this.#logger.info('peers can call now', { replica: this.#id });
+    this.#unheard = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
+    if (problem === '') this.#logger.info('now listening for peers', { replica: this.#id });
     else this.#logger.warn(problem, { replica: this.#id });
   }
 }
 
-/** Most of those who vote have come back with empty disks. */
+/** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
 function lonely({ membership, book }: Known): string {
   const { voters } = confStateOf(membership.conf);
   const emptied = voters.filter((id) => book.factsOf(id).trouble?.about === id);
   if (emptied.length * 2 < voters.length) return '';
-  const why = `replica ${emptied.join(', ')} came back without its data, so no majority is left that has any`;
-  return `${why}. Put the lost data folders back; or stop them, and go on with this one (eraft recover)`;
+  const why = `node ${emptied.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;
+  return `${why}. Restore the lost data directories, or stop those nodes and recover from this one (eraft recover)`;
 }

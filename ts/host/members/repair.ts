@@ -5,43 +5,47 @@ import type { LogDamage } from '../../storage/index.js';
 import type { Witnesses } from './witnesses.js';
 
 /**
- * - whole: nothing is known to be lost
- * - asking: not even the term is known in which this replica may have promised something; it hears nobody
- * - filling: it follows, and acknowledges what it is given; it neither votes nor campaigns
- * - noting: it holds everything again, and writes down so
+ * - `intact`: no loss is known.
+ * - `collectingTerms`: the node does not know the last term in which it voted or acknowledged, and ignores all Raft
+ *   messages.
+ * - `catchingUp`: the node follows the leader and acknowledges entries, but neither votes nor campaigns.
+ * - `persisting`: the log is complete again, and the node is making that fact durable.
  */
 export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
 
-// SAFETY: a log that has lost entries, or a vote, that this replica had acknowledged.
+// SAFETY: a replica has lost entries that it acknowledged, or a vote that it granted.
 //
-// Claim:   it does what a replica with the same disk and no damage might do, or less.
-// Why:     Let it have acknowledged something, an entry or a vote, in a term T at the latest.
-//          Term: it hears the terms of n - floor(n / 2) others first (witnesses.ts), and enters the highest. An acknowledgement in T
-//          that anybody relies on is one of floor(n / 2) + 1, its own and floor(n / 2) others', who were in T then or later.
-//          Among n - 1 others these and those that it asks meet, so it enters T or a later term: no leader of an older term
-//          gets anything from it.
-//          If it is not known what was lost, it hears all others: a vote may be in somebody's hands who has not won yet, and
-//          counts later. Then it enters the term of that vote, or a later one.
-//          Votes: it gives none until it is whole, and in the term of that moment none but to the leader, who has won.
-//          Entries: it acknowledges what is on its disk now, which is true. What it had acknowledged to the leader of this
-//          term is not counted any more, as that one begins its progress anew when it hears of the damage (Leadership.onForgot), before
-//          it sends anything. So all that was ever committed with the help of what it had acknowledged lies at or below
-//          the commit index that the leader tells from then on, once that is of an entry of the leader's own term (§5.4.2).
-//          Members: records that name them may lie in what it lost, and before what it is given: where its store was ahead of its log.
-//          So a leader that hears of the damage names them once more (Membership.propose), and this replica is not whole before it
-//          has a record of them from behind what was committed here. From there on it is given everything.
-//          It is whole when it has all of that on its disk. The commit index on its own disk proves nothing: what it
-//          acknowledged beyond may be committed, and gone.
-// Rests:   hellos come after its opening, as connections do not outlive a process; a replica that is damaged itself is not
-//          asked; the mark on the disk stays until (term, vote) of that moment are durable.
-// Not:     a store alone, which nobody can give anything back; it is refused as before.
-// Checked: test/host/repair.test.ts, test/raft/transcripts/follower-forgot.txt
+// Claim:   the replica does nothing that an undamaged replica could not do.
+// Why:     let T be the last term in which it acknowledged an entry or voted.
+//
+// - Term: it first collects the terms of n - floor(n / 2) peers (`RecoveryQuorum`), and enters the highest. Any
+//   acknowledgement in T that was relied on was part of a quorum with floor(n / 2) peers, which were in T or later.
+//   Among the n - 1 peers the two sets overlap, so the replica enters T or later, and rejects leaders of older terms.
+//   If the extent of the loss is unknown, it collects from all peers, because a candidate that has not won yet may hold
+//   its vote and count it later.
+// - Votes: it grants none until it has caught up. In the term in which that happens, it votes only for the leader,
+//   which has already won.
+// - Entries: it acknowledges only what is on its disk now. The leader resets this replica's progress when it learns of
+//   the damage, before it sends anything, so earlier acknowledgements no longer count. Every entry committed with their
+//   help is thus at or below the commit index that the leader sends afterwards, once that index refers to an entry of
+//   the leader's term (Raft paper, §5.4.2).
+// - Members: if its store was ahead of its log, the replica may have lost configuration entries that are not sent
+//   again. A leader that learns of the damage therefore proposes the configuration again (`Membership.pendingUpdate`).
+//   Repair does not end until the replica has adopted a configuration later than its own commit index.
+//
+// Repair ends when all of this is durable. The commit index on the replica's own disk proves nothing, because entries
+// that it acknowledged beyond that index may have been committed and then lost.
+//
+// Assumes: hellos are newer than this process's start, because connections do not outlive a process. Peers that are
+//          under repair themselves are not counted. The damage mark stays on disk until the new term and vote are
+//          durable. A standalone store has no peers to repair from, and refuses to open instead.
+// Tested:  test/host/repair.test.ts, test/raft/transcripts/follower-forgot.txt
 export class Repair {
   readonly #witnesses: Witnesses;
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
-  #told = { term: 0, commit: 0 }; // by a leader, to this process
-  #from = 0; // what is committed behind here has been given back, without a gap
+  #told = { term: 0, commit: 0 }; // the latest values received from a leader
+  #from = 0; // The commit index when catch-up began. All later entries are received without a gap.
   #knowsMembers = false;
 
   constructor(damage: LogDamage | undefined, witnesses: Witnesses) {
@@ -50,7 +54,7 @@ export class Repair {
     this.#phase = damage === undefined ? 'whole' : 'asking';
   }
 
-  /** It turns out that this replica may have forgotten anything. False: it is being repaired for such a reason already. */
+  /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
   doubt(description: string): boolean {
     if (this.#phase !== 'whole' && this.#damage?.known === false) return false;
     this.#damage = { description, maybeIndex: 0, maybeTerm: 0, maybeVote: 0, known: false, storeAhead: false };
@@ -66,26 +70,26 @@ export class Repair {
     return this.#phase === 'asking';
   }
 
-  /** For the operator; '' = nothing is wrong. */
+  /** A warning for the operator, or an empty string if the log is intact. */
   get problem(): string {
     if (this.#phase === 'whole') return '';
     const doing = this.asks
       ? this.#witnesses.describe(this.#damage?.known === false)
-      : 'it takes what it lacks from the leader';
-    return `this replica may have forgotten confirmed writes (${this.#damage?.description}): it does not vote; ${doing}`;
+      : 'it is catching up from the leader';
+    return `this node may have lost acknowledged writes (${this.#damage?.description}) and does not vote; ${doing}`;
   }
 
-  /** A peer says in which term it is, and who belongs to the group. */
+  /** Records the term and the members that a peer reports. */
   onHello(hello: PeerHello): void {
     this.#witnesses.hear(hello);
   }
 
-  /** Record `index`, or a snapshot that ends with it, has said who belongs to the group. */
+  /** Called when the configuration at `index` was adopted, from the log or from a snapshot. */
   onMembers(index: number): void {
     if (this.#phase === 'filling' && index > this.#from) this.#knowsMembers = true;
   }
 
-  /** A leader has told how far its commit index is. */
+  /** Records the commit index in a leader's message. */
   onMessage(m: Message): void {
     if (m.type !== 'append' && m.type !== 'heartbeat' && m.type !== 'snapshot') return;
     const { term, commit } = m;
@@ -93,7 +97,10 @@ export class Repair {
     this.#told = { term, commit: term > this.#told.term ? commit : Math.max(commit, this.#told.commit) };
   }
 
-  /** Goes on if it can. True: what this replica may do has changed. `settled`: all that the core decided is on this disk. */
+  /**
+   * Moves to the next phase if possible, and returns whether it did.
+   * @param isPersisted - True if all state of the Raft core is durable.
+   */
   advance(node: RaftNode, settled: boolean): boolean {
     switch (this.#phase) {
       case 'whole':

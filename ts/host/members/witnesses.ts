@@ -1,23 +1,24 @@
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
-/** Who belongs to a group, as one replica can tell. */
+/** One replica's view of the members of its group. */
 export interface Circle {
-  /** Of what it knows to be committed, and of what its log holds besides. */
+  /** The members of its committed configuration, and of any later ones in its log. */
   readonly members: readonly ReplicaId[];
-  /** Whoever has a lower id and is not among them is gone for ever; 0: no member was ever changed. */
+  /** A lower id that is not in `members` was removed permanently. Zero if the membership has never changed. */
   readonly nextId: number;
 }
 
-// SAFETY: whom a replica has to hear that may have forgotten anything.
-// Claim:   whoever may still count a vote of it is heard, or is gone.
-// Why:     who counts one is a member by a record in its own log, committed or not. Before it could vote it was a learner, by a record that
-//          was committed: a majority of the members before have that one in their logs, and one of them tells of it. So from the members
-//          that the forgetful replica knew, each answer leads on to those who came later, until all have been heard.
-//          Who is said to be gone was removed by a committed record. It wins no election: a majority has that record, and it has not.
-// Rests:   ids are never used again (changes.ts).
-// Checked: test/host/repair.test.ts
-/** The others of a group, the terms that they have told, and who has not told one yet. */
+// SAFETY: the peers from which a node must collect terms after a data loss of unknown extent.
+// Claim:   every node that may still count a vote of this node has either responded or been removed.
+// Why:     a node that counts votes is a voter by an entry in its own log, committed or not. Before that it was a
+//          learner, by a committed entry. A quorum of the earlier members has that entry, and one of them reports it.
+//          Starting from the members that this node knows, each response thus reveals later members, until all have
+//          responded. A node that is reported as removed was removed by a committed entry. It cannot win an election,
+//          because a quorum has that entry and it does not.
+// Assumes: ids are never reused (ts/host/members/changes.ts).
+// Tested:  test/host/repair.test.ts
+/** Collects the terms of the peers during log repair, and tracks which peers have yet to respond. */
 export class Witnesses {
   readonly #id: ReplicaId;
   readonly #terms = new Map<ReplicaId, number>();
@@ -28,12 +29,12 @@ export class Witnesses {
 
   constructor(id: ReplicaId, own: Circle) {
     this.#id = id;
-    // As many as meet every majority that it was part of.
+    // Enough peers to intersect every quorum that included this node.
     this.#enough = own.members.length - Math.floor(own.members.length / 2);
     this.#learn(own);
   }
 
-  /** A hello that was admitted. */
+  /** Records an accepted hello. The term counts only if the peer is initialized and not under repair itself. */
   hear({ replica, term, damaged, blank, members, nextId }: PeerHello): void {
     this.#learn({ members, nextId });
     if (!damaged && !blank) this.#terms.set(replica, Math.max(term, this.#terms.get(replica) ?? 0));
@@ -49,21 +50,23 @@ export class Witnesses {
     return Math.max(0, ...this.#terms.values());
   }
 
-  /** Has it heard everybody? */
   get all(): boolean {
     return this.#missing.length === 0;
   }
 
-  /** Has it heard as many as meet every majority that it was part of? Once members have changed, only all do for certain. */
+  /**
+   * True if the responders intersect every quorum that included this node. After a membership change, that requires all
+   * peers.
+   */
   get enough(): boolean {
     return this.#isFounding ? this.#terms.size >= this.#enough : this.all;
   }
 
-  /** For the operator. */
+  /** Describes what the repair is waiting for, for the operator. */
   describe(all: boolean): string {
     if (!all && this.#isFounding)
-      return `it asks ${this.#enough} other replicas, of which ${this.#terms.size} have answered`;
-    return `it has to hear from replica ${this.#missing.join(', ')} first (if one of them is lost for good, remove it: eraft node remove)`;
+      return `it needs responses from ${this.#enough} peers and has ${this.#terms.size}`;
+    return `it is waiting for node ${this.#missing.join(', ')} (if a node is permanently lost, remove it with eraft node remove)`;
   }
 
   get #missing(): readonly ReplicaId[] {

@@ -9,21 +9,21 @@ const NOTHING: PeerFacts = {
   ...{ damaged: false, trouble: null },
 };
 
-/** What is known of another replica. */
+/** The details from a peer's last hello, and its current connection error. */
 export interface PeerFacts {
   clientAddress: string;
   labels: Labels;
   peerAddress: string;
   uid: string;
-  /** The highest feature level that it understands; 0: it has not said so. */
+  /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
   levelMax: number;
-  /** It may have forgotten something, and takes no part before it is repaired. */
+  /** True while the peer is under log repair, and does not vote. */
   damaged: boolean;
-  /** Why it is not connected, or what is wrong with it although it is. */
+  /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
   trouble: Trouble | null;
 }
 
-/** What is known of the other replicas, and since when they are away. */
+/** Tracks what each peer has reported about itself, and how long it has been disconnected. */
 export class PeerBook {
   readonly peers = new Map<ReplicaId, PeerFacts>();
   readonly #clock: Clock;
@@ -44,24 +44,26 @@ export class PeerBook {
     else this.#awaySince.set(id, this.#clock.now());
   }
 
-  /** For how long a replica that is not connected has been away, ms; `ever`: it was connected since this process began. */
+  /**
+   * Returns how long a disconnected peer has been unreachable, and whether it has ever been connected to this process.
+   */
   awayFor(id: ReplicaId): { readonly ms: number; readonly ever: boolean } {
     const since = this.#awaySince.get(id);
     return { ms: this.#clock.now() - (since ?? this.#began), ever: since !== undefined };
   }
 
-  /** Those whose version does not understand it. */
+  /** Returns the peers whose version does not support the given feature level. */
   tooOldFor({ number }: FeatureLevel): ReplicaId[] {
     return [...this.peers].filter(([, { levelMax }]) => levelMax > 0 && levelMax < number).map(([id]) => id);
   }
 
-  /** Where another process runs with our data, as somebody says who has shown who it is; '' = nowhere. */
+  /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
   get twin(): string {
     const troubles = [...this.peers.values()].map(({ trouble }) => trouble);
     return troubles.findLast((it) => it?.by === 'them' && it.code === 'ERAFT_REPLICA_TWICE' && it.proven)?.why ?? '';
   }
 
-  /** Does this one say that we are no member? */
+  /** Returns whether peer `id` has refused this node as not being a member. */
   isLetGoBy(id: ReplicaId): boolean {
     const trouble = this.peers.get(id)?.trouble;
     return trouble?.by === 'them' && trouble.code === 'ERAFT_REPLICA_UNKNOWN' && trouble.about === 0;

@@ -1,29 +1,30 @@
 import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { Tide } from '../tide.js';
 
-/** For each group that is in use: the more of them share the load, the longer it takes until the next append of each. */
+/** The delay grows with the number of active groups: the more groups share the load, the rarer each one's appends. */
 const PATIENCE_MS = 5;
 const NOTHING: readonly Message[] = [];
 
 interface Lane {
-  /** Of the last message that left. */
+  /** The term and ReadIndex round of the last message sent to this follower. */
   term: number;
   round: number;
   waiting: Heartbeat | null;
 }
 
 /**
- * Holds back heartbeats that say nothing but how far the commit index is, until something else goes to that follower and
- * says it too, or a moment has passed. Under load each append carries the commit index of the one before it, so half of
- * all messages and their answers need not exist.
+ * Delays heartbeats that carry only a new commit index, until another message to that follower carries it or a short
+ * timer fires. Under load, each append carries the commit index of the previous one, which halves the number of
+ * messages.
  *
- * SAFETY: a held heartbeat is a message that the network delivers a little later, or loses.
- * Claim:   nothing waits for it longer than PATIENCE_MS or a tick, but for what the network may delay as well.
- * Why:     a heartbeat that opens a read round, the first of a term, and every other message leave at once. A follower
- *          needs the commit index to apply, which it does late anyhow; and an election timeout is ten ticks at least.
- * Rests:   every append and heartbeat carries the newest commit index (Leadership.#heartbeat), so whichever replaces the
- *          held one says no less.
- * Checked: test/host/commit-news.test.ts.
+ * SAFETY: a delayed heartbeat is equivalent to one that the network delivers late or drops.
+ * Claim:   no heartbeat is delayed by more than `DELAY_PER_GROUP_MS` or one tick, whichever is longer.
+ * Why:     the first heartbeat of a term or of a ReadIndex round is sent at once, as are all other messages. A follower
+ *          needs the commit index only to apply entries, which it defers anyway, and an election timeout is at least
+ *          ten ticks.
+ * Assumes: every append and heartbeat carries the latest commit index, so a message that supersedes the delayed one
+ *          loses no information.
+ * Tested:  test/host/commit-news.test.ts
  */
 export class CommitNews {
   readonly #tide: Tide;
@@ -32,14 +33,14 @@ export class CommitNews {
   readonly #lanes = new Map<ReplicaId, Lane>();
   #due = false;
 
-  /** @param wake - `takeDue` has something */
+  /** @param schedule - Called when `takeDue` has messages to return. */
   constructor(tide: Tide, tickMs: number, wake: () => void) {
     this.#tide = tide;
     this.#patienceMsMax = Math.max(PATIENCE_MS, tickMs);
     this.#wake = wake;
   }
 
-  /** Of these messages, those that leave now. */
+  /** Returns the messages to send now, and keeps the heartbeats that can be delayed. */
   pass(messages: readonly Message[]): readonly Message[] {
     if (!messages.some((m) => m.type === 'heartbeat')) {
       for (const m of messages) this.#left(m);
@@ -52,13 +53,13 @@ export class CommitNews {
     });
   }
 
-  /** What is held leaves in the next turn. */
+  /** Ends the delay, so that the kept heartbeats are sent in the next turn. */
   readonly hurry = (): void => {
     this.#due = true;
     this.#wake();
   };
 
-  /** What has waited long enough. */
+  /** Removes and returns the heartbeats whose delay has ended. */
   takeDue(): readonly Message[] {
     if (!this.#due) return NOTHING;
     this.#due = false;

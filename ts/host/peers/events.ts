@@ -15,13 +15,16 @@ import { PeerMessages } from './messages.js';
 
 export interface PeerEventsOptions<W> extends Shared<W> {
   readonly admission: Admission;
-  /** The group that all nodes belong to. */
+  /** This node's replica of the meta group. */
   readonly first: Hosted<W>;
   readonly groups: Groups<W>;
   readonly service: HostService<W>;
 }
 
-/** What the network tells of other nodes, and wants to know for them. */
+/**
+ * Implements the network's callbacks: routes handshakes, connection changes and frames to the components that handle
+ * them.
+ */
 export class PeerEvents<W> implements NetworkHost {
   readonly host: Host<W>;
   readonly #o: PeerEventsOptions<W>;
@@ -72,7 +75,8 @@ export class PeerEvents<W> implements NetworkHost {
   onConnected(node: number, connected: boolean): void {
     const { id: replica, admission, groups, service, logger } = this.#o;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { replica, peer: node });
-    groups.rest.onConnected(node); // first: whoever hears that its leader is gone forgets who that was
+    // Must come first: a replica forgets its leader when it is notified of the disconnection.
+    groups.rest.onConnected(node);
     if (connected) {
       this.#o.laggards.count(groups.rest.awake);
       groups.atlas.onFound(node);
@@ -110,7 +114,7 @@ export class PeerEvents<W> implements NetworkHost {
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);
     } catch (error) {
-      // The own storage has failed since the last turn: nothing is wrong with what the peer sent.
+      // The local storage engine has failed since the last turn. That is no reason to close the peer's connection.
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
       fail(error);
     }
@@ -121,7 +125,8 @@ export class PeerEvents<W> implements NetworkHost {
     const { takesPart } = this.#o.admission;
     const { residents, census, comparisons, reach } = this.#o.groups;
     for (const word of decodeGroupWords(head)) {
-      // Which shards there are, who is being repaired needs to know, too: it takes requests.
+      // A node under log repair still accepts requests, so it needs shard descriptors even though it does not
+      // participate.
       if (word.what === 'shard') census.onWord(word);
       else if (word.what === 'known') comparisons.onWord(from, word.sums);
       else if (word.what === 'misses' || word.what === 'unheard') reach.onWord(from, word, this.#o.clock.now());

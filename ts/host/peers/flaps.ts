@@ -1,12 +1,17 @@
-/** A link that breaks so often within this time is as good as cut. One that loses only large packets is like that. */
+/**
+ * A link that breaks this often within `FLAP_WINDOW_MS` counts as partitioned. That happens if it drops only large
+ * packets.
+ */
 const BREAKS = 3;
 const WITHIN_MS = 60_000;
 
-/** Links that break again and again. Breaks count for one process of a node: a restart is no fault of the link. */
+/**
+ * Detects links that break repeatedly. The count is per incarnation of the peer, because a restart is not a link
+ * failure.
+ */
 export class Flaps {
   readonly #links = new Map<number, { readonly boot: string; breaks: readonly number[] }>();
 
-  /** @param boot - names the process of that node */
   onHello(node: number, boot: string): void {
     if (this.#links.get(node)?.boot !== boot) this.#links.set(node, { boot, breaks: [] });
   }

@@ -3,7 +3,9 @@ import type { ReplicaId } from '../../raft/messages.js';
 import { pacedBytesOf } from '../../raft/pacing.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
-/** In how many of the groups that are led here each node is behind: these share the pace at which it catches up. */
+/**
+ * Counts, for each peer, the locally led groups in which it lags. Those groups share the peer's catch-up rate limit.
+ */
 export class Laggards {
   readonly #groups = new Map<number, number>();
   readonly #bytesMin: number;
@@ -12,10 +14,10 @@ export class Laggards {
     this.#bytesMin = pacedBytesOf(appendBytesMax);
   }
 
-  /** Of the node of that replica; 1 at least. */
+  /** Returns the count for the node that hosts `replica`, and at least 1. */
   readonly groupsOf = (replica: ReplicaId): number => this.#groups.get(nodeOf(replica)) ?? 1;
 
-  /** Counts anew: at each tick, and when a node returns. */
+  /** Called on each tick, and when a peer reconnects. */
   count(awake: Iterable<{ readonly group: { readonly node: RaftNode } }>): void {
     this.#groups.clear();
     for (const { group } of awake) if (group.node.role === 'leader') this.#add(group.node);

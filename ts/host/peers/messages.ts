@@ -6,21 +6,24 @@ import type { Message } from '../../raft/messages.js';
 import type { Hosted } from '../hosted.js';
 
 export interface PeerMessagesOptions<W> {
-  /** This node. */
+  /** The id of this node. */
   readonly id: number;
   readonly find: (group: number) => Hosted<W> | undefined;
-  /** A message for a replica that is not here. */
+  /** Called with a message for a replica that is not on this node. */
   readonly onUnknown: (from: number, group: number, message: Message) => void;
-  /** May whoever has sent this speak in the group? */
+  /** Returns whether the group accepts messages from this message's sender. */
   readonly admits: (hosted: Hosted<W>, message: Message) => boolean;
-  /** Does this node take part in anything? */
+  /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly takesPart: () => boolean;
-  /** A sound message is going to be stepped. */
+  /** Called just before a valid message is passed to the Raft core. */
   readonly onMessage: (hosted: Hosted<W>, message: Message) => void;
   readonly fail: (error: unknown) => void;
 }
 
-/** What other replicas say to the cores, from frame to step: nothing that no honest replica can say gets that far. */
+/**
+ * Decodes and validates Raft messages from peers. A message that no correct replica could send never reaches a Raft
+ * core.
+ */
 export class PeerMessages<W> {
   readonly #o: PeerMessagesOptions<W>;
 
@@ -28,16 +31,19 @@ export class PeerMessages<W> {
     this.#o = options;
   }
 
-  /** @throws EraftError ERAFT_BAD_REQUEST when a message cannot be honest: the connection ends, and nothing else */
+  /**
+   * @throws EraftError `ERAFT_BAD_REQUEST` if a message is invalid. That closes the connection, but does not fail the
+   *   node.
+   */
   take(from: number, head: Uint8Array, tail: Uint8Array): void {
     const { id, find, onUnknown, admits, takesPart, onMessage, fail } = this.#o;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== id)
-        throw malformed(`a message from ${message.from} to ${message.to}`);
+        throw malformed(`message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`);
       const hosted = find(incoming.group);
       if (hosted?.group.node.id !== message.to) {
-        onUnknown(from, incoming.group, message); // it was here, or is to come
+        onUnknown(from, incoming.group, message); // the replica was removed, or is not created yet
         continue;
       }
       const objection = hosted.objectionToTerm(message.term);

@@ -12,54 +12,56 @@ import type { Network } from '../../transport/network.js';
 import type { Tags } from '../tags.js';
 
 const ARENA_BYTES = 1024 * 1024;
-// What comes from disk for a follower far behind is copied into buffers that are used again: new ones would have the heap
-// collected several times a second, while clients wait. A longer append gets its own.
+// Records read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would trigger
+// several garbage collections per second, and delay clients. A larger append gets its own buffer.
 const POOLED_BYTES = 256 * 1024;
 const POOLED_MAX = 8;
 const HEAD_ROOM_BYTES = PEER_PREFIX_BYTES + 64;
 
-/** What the outbox asks of the group whose messages it carries. */
+/** The replica whose messages the outbox sends. */
 export interface AppendSource {
-  /** Of the group. */
+  /** The group id. */
   readonly id: number;
-  /** Is this append still what the leader of this term would say? Asked when its bytes had to come from the disk. */
+  /** Returns whether an append that waited for a disk read is still valid in the current term and log epoch. */
   mayStillSend(append: Append, epoch: number): boolean;
-  /** Has the follower said since that it has all of it? */
+  /** Returns whether the follower has already acknowledged all entries of the append. */
   isHeld(append: Append): boolean;
   readonly epoch: number;
-  /** An append to this replica was lost on the way out. */
+  /** Called when an append to replica `to` was dropped before it was sent. */
   onLost(to: ReplicaId): void;
 }
 
-/** An append whose turn comes when one in front of it has been read from disk. */
+/** An append that waits until an earlier one has been read from disk. */
 interface Waiting {
   readonly append: Append;
   readonly epoch: number;
 }
 
-/** To one node. */
+/** The outgoing messages for one node. */
 interface Lane {
   messages: OutgoingMessage[];
   tail: Uint8Array[];
   tailBytes: number;
-  /** Buffers of the pool, in `tail`. */
+  /** The pooled buffers that `tail` refers to. */
   pooled: Uint8Array[];
-  /** Groups with appends in `messages`, and to whom. */
+  /** The groups with appends in `messages`, and the recipient of each. */
   readonly sources: Map<AppendSource, ReplicaId>;
-  /** Groups for which an append is being read from disk, with those behind it. */
+  /** The groups with a disk read in progress, and the appends that wait for each read. */
   readonly waiting: Map<AppendSource, Waiting[]>;
 }
 
 /**
- * The messages of a turn, those of all groups, as one frame for each node. Appends get their bytes from the log's memory tail,
- * or, for a follower that is far behind, from disk; then the later appends of the group to this follower wait behind it, since it
- * refuses what comes out of order. Everything else overtakes: neither a heartbeat nor another group ever waits for a disk.
+ * Combines the messages of all groups in a turn into one frame per node.
+ *
+ * The records of an append come from the WAL's in-memory tail or, for a lagging follower, from disk. During a disk
+ * read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and the
+ * messages of other groups never wait for the disk.
  */
 export class Outbox {
   readonly #network: Network;
   readonly #log: LogStore;
   readonly #tags: Tags;
-  /** By node. */
+  /** Keyed by node id. */
   readonly #lanes = new Map<number, Lane>();
   readonly #busy = new Set<number>();
   #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
@@ -84,7 +86,7 @@ export class Outbox {
     }
   }
 
-  /** Hands every peer its frame. Returns whether there was anything to send. */
+  /** Passes each peer's frame to the network. Returns whether there was anything to send. */
   flush(): boolean {
     this.#last = null;
     if (this.#busy.size === 0) return false;
@@ -108,7 +110,7 @@ export class Outbox {
     else this.#put(lane, source.id, append, bytes, source);
   }
 
-  /** @param pooled - that `bytes` lie in */
+  /** @param pooled - The pooled buffer that contains `bytes`, if any. */
   #put(
     lane: Lane,
     group: number,
@@ -144,7 +146,10 @@ export class Outbox {
     lane.sources.clear();
   }
 
-  /** Records [from, to], in memory that nobody writes to again; followers that are told the same share it. */
+  /**
+   * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
+   * overwritten, so followers that receive the same records share them.
+   */
   #fromMemory(group: number, from: number, to: number): Uint8Array | null {
     const last = this.#last;
     if (last !== null && last.group === group && last.from === from && last.to === to) return last.bytes;
@@ -166,13 +171,13 @@ export class Outbox {
     for (const buffer of buffers) if (this.#pool.length < POOLED_MAX) this.#pool.push(buffer);
   }
 
-  // SAFETY: bytes that come later than the message that named them.
-  // Claim:   an append carries exactly the entries that its leader held, in that term, at [index + 1, last].
-  // Why:     the storage checks every record's checksum, and only whole records; the follower checks that indexes and
-  //          terms are the claimed ones. Between question and answer the replica may have lost its leadership, had its log
-  //          overwritten and won again: term, role and epoch are compared, and a message of another time is dropped.
-  // Rests:   Raft repeats what is lost (onLost makes the leader probe).
-  // Checked: test/host/outbox.test.ts; test/kv/faults.test.ts, a follower that is far behind.
+  // SAFETY: an append's records are read from disk after the Raft core has created the message.
+  // Claim:   the append carries exactly the entries that its leader had at [index + 1, last] in that term.
+  // Why:     the storage engine returns only whole records with valid checksums, and the follower checks their indexes
+  //          and terms. During the read, the replica may lose leadership, have its log overwritten and be elected
+  //          again. The append is therefore dropped unless role, term and log epoch are unchanged.
+  // Assumes: Raft retransmits dropped appends (`onSendFailed` makes the leader probe).
+  // Tested:  test/host/outbox.test.ts, test/kv/faults.test.ts
   #fetch(lane: Lane, source: AppendSource, append: Append): void {
     const behind = lane.waiting.get(source) ?? [];
     lane.waiting.set(source, behind);
@@ -185,7 +190,8 @@ export class Outbox {
       }
       if (!source.isHeld(append)) this.#putCopy(lane, source, append, slab.subarray(start, end));
       for (const next of behind) {
-        // A follower that was sent the same again and again, at the pace of the disk, would never be sent anything new.
+        // Skip stale and acknowledged appends. Re-reading duplicates at disk speed could starve the follower of new
+        // entries.
         if (!source.mayStillSend(next.append, next.epoch) || source.isHeld(next.append)) continue;
         const waiting = lane.waiting.get(source);
         if (waiting === undefined) this.#append(lane, source, next.append);

@@ -8,49 +8,53 @@ import { Flaps } from './flaps.js';
 import type { Words } from './words.js';
 
 const TELL_MS = 1_000;
-/** An older count says nothing: its node may stand still. */
+/** Older reports are ignored, because their sender may be paused. */
 const FRESH_MS = 2.5 * TELL_MS;
-/** When a node dies or comes back, the others do not all notice it at the same moment. */
+/** Allows for nodes noticing a peer's failure or return at different times. */
 const PATIENCE_MS = 3 * TELL_MS;
-/** A link that comes and goes is not to take leaders to and fro. */
+/**
+ * How long a link still counts as broken after it recovers, so that a flapping link does not move leaders back and
+ * forth.
+ */
 const DOUBT_MS = 30_000;
 
-const MAKES_WAY = 'this node makes way for other leaders: its link to another node is broken. eraft doctor names it';
+const MAKES_WAY = 'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
 
 export type ReachWord = GroupWord & { what: 'misses' | 'unheard' };
 
 export interface ReachOptions<W> {
-  /** This node. */
+  /** The id of this node. */
   readonly id: number;
-  /** The group that all nodes belong to. */
+  /** This node's replica of the meta group. */
   readonly first: Group<W>;
   readonly words: Words;
   readonly logger: Logger;
   readonly network: Pick<Network, 'connected' | 'disconnect'>;
-  /** The ids of all nodes. */
+  /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   readonly groups: () => Iterable<Group<W>>;
 }
 
-// SAFETY: the link between two nodes is cut, and both still reach the others.
-// Claim:   soon neither leads a group that a third node can lead.
-// Why:     while any node misses another, all tell each other how many they miss. Counts are compared only among nodes that know the
-//          same members, so a dead node counts for all alike. Who misses more than another one has a broken link, and hands its groups over.
-// And:     leadership does not go in circles: each hand-over is to a node that misses fewer, and the controller gives nothing back.
-// Checked: test/scenarios/shards/one-link.test.ts
-/** Finds nodes that have a broken link, and has this one make way if it is one of them. */
+// SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
+// Claim:   soon, neither of the two leads a group that a third node could lead.
+// Why:     while any node has an unreachable peer, all nodes exchange their counts of unreachable peers. Counts are
+//          compared only between nodes with the same configuration, so a dead node raises all counts equally. A node
+//          with a higher count than another has a broken link, and transfers its leaderships. Leadership cannot cycle,
+//          because each transfer goes to a node with a lower count, and the placement controller does not move it back.
+// Tested:  test/scenarios/shards/one-link.test.ts
+/** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
 export class Reach<W> {
   readonly flaps = new Flaps();
   readonly #o: ReachOptions<W>;
-  /** By node, this one included: how many it cannot reach. */
+  /** The number of peers that each node, including this one, cannot reach. */
   readonly #missed = new Map<number, { readonly count: number; readonly at: number }>();
-  /** Since when each has missed more nodes than another one. */
+  /** For each node whose count is above the minimum, the time since when it has been. */
   #worseSince = new Map<number, number>();
-  /** When each was last found to have a broken link. */
+  /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
-  /** Those that were not connected at the last look. */
+  /** The peers that were disconnected at the last check. */
   #away: readonly number[] = [];
-  /** The record of members that the counts are about. */
+  /** The log index of the configuration to which the counts refer. */
   #conf = 0;
   #lookedAt = 0;
 
@@ -58,7 +62,10 @@ export class Reach<W> {
     this.#o = options;
   }
 
-  /** Does that node miss more nodes than others do, or did it lately? This has no patience: that node may have begun to make way already. */
+  /**
+   * Returns whether `node` has, or recently had, more unreachable peers than another node. The grace period does not
+   * apply here, because that node may already be transferring its leaderships.
+   */
   hasBrokenLink(node: number): boolean {
     return this.#brokenAt.has(node) || this.#worseSince.has(node);
   }
@@ -70,7 +77,9 @@ export class Reach<W> {
     } else if (network.connected(from)) network.disconnect(from);
   }
 
-  /** At each tick. Counts are sent only while some node misses another. */
+  /**
+   * Exchanges and compares the counts, once per interval. Counts are sent only while some node has an unreachable peer.
+   */
   look(now: number): void {
     if (now - this.#lookedAt < TELL_MS) return;
     this.#lookedAt = now;
@@ -93,7 +102,10 @@ export class Reach<W> {
     if (this.#brokenAt.get(id) === now) for (const group of this.#o.groups()) this.#makeWay(group, count);
   }
 
-  /** Behind a firewall that is closed one way, the other node still hears this one, and takes the link for good. So it is told. */
+  /**
+   * Asks peers that stay disconnected to reconnect. If a firewall blocks only one direction, the peer still receives
+   * from this node, and would otherwise consider the link healthy.
+   */
   #tellUnheard(away: readonly number[]): void {
     const { first, words } = this.#o;
     for (const node of away) if (this.#away.includes(node)) words.tell(node, { what: 'unheard', group: first.id });
@@ -108,7 +120,7 @@ export class Reach<W> {
     for (const [node, at] of this.#brokenAt) if (now - at > DOUBT_MS) this.#brokenAt.delete(node);
   }
 
-  /** To the voter that misses the fewest nodes, if that is fewer than `own`. */
+  /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
   #makeWay(group: Group<W>, own: number): void {
     const { node } = group;
     if (node.role !== 'leader') return;

@@ -1,20 +1,19 @@
 import type { Clock } from '../../base/clock.js';
 
-/** What a replica may have missed while it was away: 49 days with an election every millisecond. */
+/** The most terms that a replica can have missed while it was down: 49 days of one election per millisecond. */
 const LEAP_MAX = 2 ** 32;
 
-// SAFETY: terms that nobody can have reached.
-// Claim:   no honest replica is ever refused for its term; and no single message can use up the terms that are left. A replica that has
-//          entered the last one can never be elected again, nor can anybody who has heard of it, as terms are durable.
-// Why:     a term begins when a replica stands for election, which it does once in an election timeout, of 10 ms at least, and when
-//          a leader asks it to. Were there seven of them, and none ever elected, they would begin less than one term in a
-//          millisecond. So a replica that runs hears of at most as many new terms as milliseconds have passed, and one that was away
-//          of at most LEAP_MAX: with an election timeout of one second that is more than a century of nothing but elections.
-// Rests:   time here is that of a clock which never goes back; how long this process was away is not known, so it begins with
-//          the whole allowance.
-// Not:     somebody who may speak as a peer and takes LEAP_MAX terms at each restart: 2 million restarts use them up.
-// Checked: test/host/term-guard.test.ts; test/kv/hostile-peer.test.ts
-/** Knows how far the term of a group can have risen. */
+// SAFETY: messages with implausibly high terms are refused. Terms are durable, so a group that entered the highest
+// possible term could never elect a leader again.
+// Claim:   a correct replica is never refused for its term, and no single message can exhaust the remaining terms.
+// Why:     a term starts when a replica campaigns, which happens once per election timeout (at least 10 ms) or on a
+//          leadership transfer. Even seven replicas that never win start less than one term per millisecond. A running
+//          replica thus sees at most one new term per elapsed millisecond, and one that was down at most
+//          `TERM_JUMP_MAX`. With a one-second election timeout, that is over a century of elections.
+// Assumes: the clock is monotonic. The downtime before a start is unknown, so each process starts with the full
+//          allowance. An attacker with peer credentials could use that to exhaust the terms in two million restarts.
+// Tested:  test/host/term-guard.test.ts, test/kv/hostile-peer.test.ts
+/** Bounds how far a group's term can have risen, using a token bucket that refills by one term per millisecond. */
 export class TermGuard {
   readonly #clock: Clock;
   readonly #term: () => number;
@@ -22,7 +21,7 @@ export class TermGuard {
   #seen: number;
   #at: number;
 
-  /** @param term - that this replica is in, now */
+  /** @param term - Returns the replica's current term. */
   constructor(clock: Clock, term: () => number) {
     this.#clock = clock;
     this.#term = term;
@@ -30,7 +29,7 @@ export class TermGuard {
     this.#at = clock.now();
   }
 
-  /** Can somebody be in this term? */
+  /** Returns whether a correct replica can have reached `term`. */
   admits(term: number): boolean {
     const own = this.#term();
     if (term <= own) return true;

@@ -2,10 +2,10 @@ import type { Clock } from '../../base/clock.js';
 import { encodeGroupWords, type GroupWord } from '../../proto/group-words.js';
 import type { Network } from '../../transport/network.js';
 
-/** What is asked for again and again is told again, but no more often. */
+/** `sendThrottled` sends the same message at most once per interval. */
 const AGAIN_MS = 100;
 
-/** What this host has to tell others of groups: all of a turn in one frame for each node. */
+/** Queues outgoing control messages, and sends those of a turn in one batch per node. */
 export class Words {
   readonly #network: Network;
   readonly #clock: Clock;
@@ -24,12 +24,12 @@ export class Words {
     else words.push(word);
   }
 
-  /** So that it hears from this node. */
+  /** Makes sure that `node` receives a frame in this turn, even an empty one, as a sign of liveness. */
   greet(node: number): void {
     if (!this.#waiting.has(node)) this.#waiting.set(node, []);
   }
 
-  /** The same, unless it was just told. */
+  /** Like `send`, but skips the message if one of the same kind and group was recently sent to that node. */
   remind(node: number, word: GroupWord): void {
     const now = this.#clock.now();
     if (now - this.#since > AGAIN_MS) {
@@ -42,7 +42,10 @@ export class Words {
     this.tell(node, word);
   }
 
-  /** Returns whether there was anything. What does not arrive is said again by whoever needs it, or found missing (comparisons.ts). */
+  /**
+   * Passes the queued messages to the network, and returns whether there were any. Delivery is not guaranteed: senders
+   * repeat their messages, and `AntiEntropy` repairs missed descriptors.
+   */
   flush(): boolean {
     if (this.#waiting.size === 0) return false;
     for (const [node, words] of this.#waiting) {

@@ -6,25 +6,28 @@ import type { Hosted } from '../hosted.js';
 export interface BeginningsOptions<W> {
   readonly storage: Storage;
   readonly id: number;
-  /** The group that all nodes belong to. */
+  /** The id of the meta group. */
   readonly group: number;
   readonly find: (group: number) => Hosted<W> | undefined;
-  /** May the first group's replica here have forgotten something? */
+  /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
 }
 
-// SAFETY: replicas that begin on a node, with a state that a split gives them or with none.
-// Claim:   none begins under an id under which this node has promised something in an earlier life: as its log was damaged, or its
-//          folder is an old copy.
-// Why:     A learner promises nothing that counts, and whoever calls for it begins its Progress anew (Residents).
-//          A replica that votes from the beginning is one that a split gives to a member of the old group: it has the id of that member. A
-//          member that has forgotten something is replaced by one with another id (lost.ts), so an equal id says that the old group's
-//          replica here has passed that split in this life, once: by applying it, or by a snapshot from behind it.
-//          The first group repairs its replica and keeps its id. Until that is done, nothing begins that was split off it; and before it is
-//          done, the id in the one group that ever was gets a tombstone.
-//          Whoever must not begin says so, and the group goes on without it.
-// Checked: test/kv/forgotten-beginnings.test.ts
-/** Which replicas may begin here. */
+// SAFETY: a replica is created on a node, either from a split or without any state.
+// Claim:   no replica is created with an id under which this node voted or acknowledged before it lost data, through
+//          log corruption or a rollback of its directory.
+// Why:     a learner's acknowledgements do not count, and the leader that creates it resets its progress
+//          (`ReplicaLifecycle`). A replica that votes from the start comes from a split, and inherits the id of the
+//          parent's local replica. A shard replica that loses data is replaced by one with a new id (`LostReplicas`).
+//          An equal id therefore means that the parent's local replica has passed the split exactly once, by applying
+//          it or by installing a later snapshot.
+//
+// The meta group is the exception, because its replica is repaired and keeps its id. No child of the meta group is
+// created during the repair, and before the repair ends, that id is tombstoned in the only child that the meta group
+// ever has. A node that must not create a replica reports it as lost, and the group removes it.
+//
+// Tested:  test/kv/forgotten-beginnings.test.ts
+/** Decides whether a replica may be created on this node. */
 export class Beginnings<W> {
   readonly #o: BeginningsOptions<W>;
 
@@ -32,18 +35,24 @@ export class Beginnings<W> {
     this.#o = options;
   }
 
-  /** May `replica` begin, which a split of `parent` has given to this node? */
+  /** Returns whether this node may create `replica`, which a split of `parent` has assigned to it. */
   isOwn(parent: number, replica: ReplicaId): boolean {
     const { find, group: first, isRepairing } = this.#o;
     return find(parent)?.group.node.id === replica && !(parent === first && isRepairing());
   }
 
-  /** Was it made by a split, and has it done nothing since? Then nobody may have judged it yet. */
+  /**
+   * Returns whether a replica has neither voted nor appended since its split, so `mayInheritId` may not have been
+   * checked yet.
+   */
   isFresh({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
     return vote === 0 && lastIndex === confIndex;
   }
 
-  /** The replica to bury before the first group's repair ends; 0: none, null: that is not known yet. */
+  /**
+   * The replica of the first shard to tombstone before the meta group's repair ends. Zero if the meta group has never
+   * split, and null if that is not known yet.
+   */
   get forgotten(): ReplicaId | null {
     const { storage, group, id, find } = this.#o;
     const first = find(group)?.group;
@@ -51,19 +60,23 @@ export class Beginnings<W> {
     return storage.machine.place(group)?.system === true ? replicaOn(id, 0) : 0;
   }
 
-  // SAFETY: a replica that is called to a group before the split that makes the group is applied here.
-  // Claim:   it never has two beginnings: the split would make the state of a replica that its members do not name, under one that has
-  //          no state yet, and may have voted.
-  // Why:     what a split gives to a group is what another one had. So as long as a group here has the first key of the new one, or may
-  //          still get a state that has it, the split is to come. A group whose own split may come later, as another one here that has no
-  //          state was a part of it, waits until that one has its state. Whoever calls says so again.
-  // Checked: test/kv/split-races.test.ts
-  /** @param others - the groups here, each with its first key as far as it is known */
+  // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
+  // Claim:   a replica is never created twice. Otherwise the split would write its state under an existing empty
+  //          replica, which may have a different id and may have voted.
+  // Why:     a split gives the child keys that its parent had. The split may thus still be pending while a local group
+  //          contains the child's start key, or has no state yet and may receive one that contains it. Likewise, a
+  //          group waits while a local group without state may be one of its descendants. The sender repeats its
+  //          request.
+  // Tested:  test/kv/split-races.test.ts
+  /**
+   * Returns whether a split that involves `group` may still be applied on this node.
+   * @param others - The local groups with their start keys, which are empty if unknown.
+   */
   isToCome(group: number, start: Uint8Array, others: Iterable<readonly [group: number, start: Uint8Array]>): boolean {
     for (const [other, from] of others) {
       const place = this.#o.storage.machine.place(other);
       if (place === null) {
-        // A group has a lower number than those that are split off it, and begins before them.
+        // An ancestor has a lower group id than its descendants, and its start key is not after theirs.
         const isPart = other < group ? Buffer.compare(from, start) <= 0 : Buffer.compare(start, from) <= 0;
         if (isPart) return true;
       } else if (!place.system && Buffer.compare(place.start, start) <= 0) {

@@ -9,23 +9,22 @@ import type { Group } from '../group.js';
 import type { Hosted } from '../hosted.js';
 import type { Words } from '../peers/words.js';
 
-/** So often it is looked how large those are that are in use. */
+/** How often the sizes of active shards are measured. */
 const MEASURE_MS = 5_000;
 
 export interface CensusOptions {
-  /** This node. */
+  /** The id of this node. */
   readonly id: number;
   readonly atlas: Atlas;
   readonly machine: StateMachine;
   readonly words: Words;
-  /** Those that can be told something. */
   readonly others: () => readonly number[];
   readonly find: (group: number) => Group<unknown> | undefined;
 }
 
-/** What makes news of a group. */
+/** The values whose change triggers a broadcast. */
 interface Told {
-  /** 0: by who does not lead it. */
+  /** Zero if this node was not the leader. */
   readonly term: number;
   readonly confIndex: number;
   readonly splits: number;
@@ -33,14 +32,14 @@ interface Told {
 }
 
 /**
- * What nodes tell each other of the shards that there are: who leads one tells all others when it changes. It may get lost: comparisons.ts
- * finds that.
+ * Keeps the shard maps of all nodes current: a leader broadcasts its shard's descriptor whenever it changes.
+ * `AntiEntropy` repairs lost broadcasts.
  */
 export class Census<W> {
   readonly #o: CensusOptions;
-  /** What was last told of each group that is led here. */
+  /** The state of each local group at its last broadcast. */
   readonly #told = new Map<number, Told>();
-  /** How large each of them was lately, in steps of a fifth. */
+  /** The recent size of each locally led shard, on a logarithmic scale with steps of about 20%. */
   readonly #sizes = new Map<number, number>();
   #measuredAt = 0;
 
@@ -48,7 +47,7 @@ export class Census<W> {
     this.#o = options;
   }
 
-  /** At each tick, for those that do not rest. */
+  /** Called on each tick. */
   measure(now: number, awake: Iterable<Hosted<W>>): void {
     if (now - this.#measuredAt < MEASURE_MS) return;
     this.#measuredAt = now;
@@ -58,8 +57,8 @@ export class Census<W> {
   }
 
   /**
-   * In each turn, for those that take part. Who does not lead tells once, after a start, as nobody else may know of the group. Returns
-   * whether there was news.
+   * Broadcasts the changed descriptors of this turn's replicas. A follower broadcasts only once after it starts, in
+   * case no other node knows the group. Returns whether the local shard map has changed.
    */
   look(busy: Iterable<Hosted<W>>): boolean {
     const { version } = this.#o.atlas;
@@ -70,12 +69,12 @@ export class Census<W> {
     return version !== this.#o.atlas.version;
   }
 
-  /** Splits have made groups, or changed them. Whoever has them may tell: who leads them tells more later. */
+  /** Broadcasts the parents and children of a split. Any replica may do so; the leaders add their identity later. */
   onSplit(groups: readonly Group<W>[]): void {
     for (const group of groups) this.#tell(group);
   }
 
-  /** Somebody has asked for what cannot be, and may have missed something. */
+  /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
   remind(node: number, id: number): void {
     const facts = this.#o.atlas.knownOf(id);
     if (facts) this.#o.words.tell(node, { what: 'shard', ...facts });
@@ -92,7 +91,9 @@ export class Census<W> {
     this.#resign(group);
   }
 
-  /** This node is said to lead the group. If it does no more, nobody else may know. */
+  /**
+   * If the shard map names this node as the leader but it has stepped down, broadcasts that. No other node may know it.
+   */
   #resign(id: number): void {
     const facts = this.#o.atlas.knownOf(id);
     if (facts?.leader !== this.#o.id || facts.over || this.#o.find(id)?.node.role === 'leader') return;
@@ -101,7 +102,9 @@ export class Census<W> {
 
   #tell(group: Group<W>): void {
     const { node, confIndex, splits, applier, isCurrent } = group;
-    if (applier.applied < confIndex) return; // soon: facts are of one moment
+    // Wait until the configuration is applied, so that the members and the key range are from the same point in the
+    // log.
+    if (applier.applied < confIndex) return;
     const term = isCurrent ? node.term : 0;
     const told = this.#told.get(group.id);
     const size = this.#sizes.get(group.id) ?? 0;

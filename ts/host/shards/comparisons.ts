@@ -1,25 +1,24 @@
 import type { Atlas } from '../../cluster/atlas.js';
 import type { Words } from '../peers/words.js';
 
-/** So often each node is told what this one knows, as one number. */
+/** How often the digest of the whole shard map is sent to each peer. */
 const COMPARE_MS = 1_000;
 
 export interface ComparisonsOptions {
-  /** The group that all nodes belong to. */
   readonly first: number;
   readonly atlas: Atlas;
   readonly words: Words;
-  /** Those that can be told something. */
   readonly others: () => readonly number[];
 }
 
-// SAFETY: news of shards that gets lost, as a queue was full, a node was away, or it has just begun.
-// Claim:   soon after the last change, all nodes that reach each other know the same of all shards.
-// Why:     Each tells all others again and again the sum of what it knows. Who has another sum asks for what makes the difference, until
-//          there is none: what two nodes know is joined in the same way on both (ts/cluster/known-facts.ts).
-// Rests:   whoever leads a shard knows the truth of it, and is a node as well.
-// Checked: test/scenarios/shards/lost-news.test.ts, test/placement/atlas.test.ts
-/** Finds what other nodes know otherwise. */
+// SAFETY: a node misses a descriptor broadcast, because a queue was full, or it was disconnected or not yet started.
+// Claim:   soon after the last change, all connected nodes have the same shard map.
+// Why:     each node periodically sends a digest of its shard map to its peers. A peer with a different digest replies
+//          with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
+//          descriptors by the same rule (ts/cluster/known-facts.ts), so they converge.
+// Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
+// Tested:  test/scenarios/shards/lost-news.test.ts, test/placement/atlas.test.ts
+/** Finds and repairs differences between the shard maps of nodes. */
 export class Comparisons {
   readonly #o: ComparisonsOptions;
   #comparedAt = 0;
@@ -28,7 +27,7 @@ export class Comparisons {
     this.#o = options;
   }
 
-  /** At each tick. A store that was never split has nothing to compare: if it was, another node knows, and begins. */
+  /** Sends nothing if this node knows only one group. If it has missed a split, a peer starts the exchange. */
   look(now: number): void {
     if (now - this.#comparedAt < COMPARE_MS) return;
     this.#comparedAt = now;
@@ -36,13 +35,13 @@ export class Comparisons {
     if (atlas.groups > 1) for (const node of others()) this.#tell(node, [atlas.digest.total]);
   }
 
-  /** A node can be reached from now on: it is to tell at once what this one has missed. */
+  /** Sends per-bucket digests to a newly connected peer, so that it returns the missed descriptors at once. */
   onConnected(node: number): void {
     const { atlas } = this.#o;
     if (atlas.groups > 1) this.#tell(node, atlas.digest.parts);
   }
 
-  /** What another one knows. */
+  /** Handles a peer's digest. `sums` is either one digest of its whole shard map, or one digest per bucket. */
   onWord(from: number, sums: readonly number[]): void {
     const { atlas, words } = this.#o;
     const { total, parts } = atlas.digest;

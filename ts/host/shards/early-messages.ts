@@ -4,7 +4,7 @@ import type { Message, VoteRequest } from '../../raft/messages.js';
 
 const KEPT_MS = 2_000;
 const GROUPS_MAX = 4_096;
-const VOTES_MAX = 8; // of one group: the latest of each candidate
+const VOTES_MAX = 8; // per group; only the latest request of each candidate is kept
 
 interface Early {
   readonly vote: VoteRequest;
@@ -12,8 +12,9 @@ interface Early {
 }
 
 /**
- * What comes for a group before it is here: a split is applied at one node before it is at the next. Requests for votes are kept: to the
- * core they are messages that the network has delivered a little later. Of a leader's it is only known that there were some.
+ * Handles messages that arrive before their replica exists, because nodes apply a split at different times. Vote
+ * requests are buffered, which Raft sees as network delay. A leader's messages are dropped, and only the sender is
+ * remembered.
  */
 export class EarlyMessages {
   readonly #clock: Clock;
@@ -33,13 +34,12 @@ export class EarlyMessages {
     this.#votes.set(group, [...others, { vote, at: now }].slice(-VOTES_MAX));
   }
 
-  /** A message of a leader was dropped. */
   missed(group: number, { from }: Message): void {
     if (this.#leaders.size >= GROUPS_MAX) this.#leaders.clear();
     this.#leaders.set(group, nodeOf(from));
   }
 
-  /** Those of a group that is here now. */
+  /** Removes and returns the unexpired vote requests for a group whose replica now exists. */
   takeVotes(group: number): readonly VoteRequest[] {
     const early = this.#votes.get(group) ?? [];
     this.#votes.delete(group);
@@ -47,7 +47,7 @@ export class EarlyMessages {
     return early.filter(({ at }) => now - at <= KEPT_MS).map(({ vote }) => vote);
   }
 
-  /** The node whose messages as a leader were dropped; 0: none. */
+  /** Removes and returns the id of the node whose leader messages were dropped, or zero if there is none. */
   takeLeader(group: number): number {
     const node = this.#leaders.get(group) ?? 0;
     this.#leaders.delete(group);

@@ -5,21 +5,23 @@ import type { Words } from '../peers/words.js';
 export interface LostOptions {
   readonly words: Words;
   readonly clock: Clock;
-  /** Other nodes that may have a replica of the group. */
+  /** Returns the peers that may have a replica of the group. */
   readonly holdersOf: (group: number) => Iterable<number>;
 }
 
 const TELL_MS = 1_000;
 
-// SAFETY: a shard's replica that may have forgotten what it promised, as the log of its node was damaged, or is an old copy.
-// Claim:   nothing is lost that its group had committed with its help.
-// Why:     It is not run any more: it neither votes nor acknowledges. What it had helped to commit is held by floor(n / 2) others at
-//          least, whom every majority without it meets. So who leads the group without it has all of that, and removes it by a
-//          record that comes behind. Then the group gets another replica in its place, which begins with nothing, under an id of its own.
-// Rests:   the engine says so of it at each opening until its data are removed, which is after its group has removed it.
-// Not:     a group that has no majority without it waits for the others: for good, if they are lost too (eraft recover).
-// Checked: test/embed/old-folder.test.ts
-/** The replicas of shards here that may have forgotten something: their groups are told, until they have removed them. */
+// SAFETY: a shard replica may have lost votes or acknowledged entries, because its node's log is corrupt or was rolled
+// back.
+// Claim:   no entry that the group committed with this replica's help is lost.
+// Why:     the replica is not run, so it neither votes nor acknowledges. At least floor(n / 2) other members have each
+//          such entry, and every quorum without this replica includes one of them. Any new leader therefore has all
+//          those entries, and removes the replica with a later one. The group then gets an empty replica with a new id.
+// Assumes: the storage engine reports the damage at each start until the replica's data is deleted, which happens after
+//          its removal. A group that has no quorum without this replica waits for its other members. If those are lost
+//          too, it needs `eraft recover`.
+// Tested:  test/embed/old-folder.test.ts
+/** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
 export class Lost {
   readonly #o: LostOptions;
   readonly #replicas = new Map<number, ReplicaId>();
@@ -38,7 +40,9 @@ export class Lost {
     return this.#replicas.has(group);
   }
 
-  /** Is it this one, or an earlier one of the group? Then it is not kept here any more. */
+  /**
+   * Stops tracking the group's lost replica if its id is at most `upTo`. Returns that id, or zero if none was removed.
+   */
   take(group: number, upTo: ReplicaId): ReplicaId {
     const replica = this.#replicas.get(group) ?? 0;
     if (replica > upTo) return 0;
@@ -46,15 +50,14 @@ export class Lost {
     return replica;
   }
 
-  /** For the operator; '': there are none. */
+  /** A warning for the operator, or an empty string if no replica is lost. */
   get problem(): string {
     const groups = [...this.#replicas.keys()];
     if (groups.length === 0) return '';
     const which = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
-    return `the replicas of ${which} here may have forgotten confirmed writes: others take their place as soon as a majority of the shard runs without them`;
+    return `this node's replicas of ${which} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
   }
 
-  /** At each tick. */
   look(): void {
     const now = this.#o.clock.now();
     if (this.#replicas.size === 0 || now - this.#toldAt < TELL_MS) return;

@@ -6,7 +6,7 @@ import type { Hosted } from '../hosted.js';
 import type { Changes, Placing } from '../members/changes.js';
 import { replicaAt } from './shard-members.js';
 
-/** Takes the place of the last one with that name. */
+/** Requests a membership change that supersedes any earlier request with the same `key`. */
 function wish(changes: Changes, change: Placing, latest: Map<string, object>, name: string): void {
   const own = {};
   latest.set(name, own);
@@ -14,19 +14,16 @@ function wish(changes: Changes, change: Placing, latest: Map<string, object>, na
   changes.ask(change, isLatest, () => isLatest() && latest.delete(name));
 }
 
-/** What whoever places shards wants of the leader of one. Each is said again until it is so. */
+/** Executes placement commands on a shard's leader. The sender repeats each command until it has taken effect. */
 export class Orders<W> {
   readonly #first: number;
   readonly #find: (group: number) => Hosted<W> | undefined;
-  /** The latest one for each purpose: earlier ones are forgotten. */
+  /** The token of the latest request for each key. */
   readonly #wishes = new Map<string, object>();
   readonly #isTaken: (group: number) => boolean;
   readonly #machine: StateMachine;
 
-  /**
-   * @param first - the group that all nodes belong to: nobody places it
-   * @param isTaken - is there such a group already?
-   */
+  /** @param metaGroupId - Commands never change the members of this group. */
   constructor(
     first: number,
     find: (group: number) => Hosted<W> | undefined,
@@ -39,7 +36,7 @@ export class Orders<W> {
     this.#find = find;
   }
 
-  /** Returns false when whoever says so cannot know how the group is. */
+  /** Returns false if the command shows that the sender's shard map is stale. */
   take(word: GroupWord): boolean {
     const hosted = this.#find(word.group);
     if (hosted?.group.node.role !== 'leader') return false;
@@ -54,14 +51,16 @@ export class Orders<W> {
     return isInDate;
   }
 
-  /** An order that was planned on other members than those of now is out of date: a late one must undo nothing. */
+  /**
+   * Rejects a command that was planned for a different configuration, so that a delayed one cannot undo a later change.
+   */
   #place({ group, changes }: Hosted<W>, { nodes, conf }: GroupWord & { what: 'place' }): boolean {
     if (group.id === this.#first || group.confIndex !== conf) return false;
     wish(changes, { what: 'place', nodes }, this.#wishes, `${group.id}`);
     return true;
   }
 
-  /** A middle that was found before another split is none any more. */
+  /** Checks the shard's end key, because a midpoint that was computed before another split is no longer valid. */
   #endsAt({ group, end }: GroupWord & { what: 'split' }): boolean {
     return end === undefined || end === toLatin1(this.#machine.place(group)?.end ?? new Uint8Array(0));
   }

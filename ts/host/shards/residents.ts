@@ -15,44 +15,44 @@ import { replicaAt, ShardMembers } from './shard-members.js';
 
 export interface ResidentsOptions<W> extends Shared<W> {
   readonly words: Words;
-  /** Does this node take part in anything? */
+  /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly takesPart: () => boolean;
   readonly find: (group: number) => Hosted<W> | undefined;
-  /** May the first group's replica here have forgotten something? */
+  /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
-  /** Nodes that have a replica of the group, as far as is known. */
+  /** Returns the nodes that have a replica of the group, according to the shard map. */
   readonly holdersOf: (group: number) => readonly number[];
-  /** A group is here from now on, or is not any more. */
   readonly onCome: (hosted: Hosted<W>) => void;
   readonly onGone: (hosted: Hosted<W>) => void;
 }
 
-/** A replica of a group that is not the first one. */
+/** The local replica of a shard, with its bookkeeping. The meta group has none. */
 interface Resident<W> {
   readonly hosted: Hosted<W>;
   readonly members: ShardMembers;
-  /** Its first key, as whoever has called for it says; empty: it was not called. */
+  /** The shard's start key if the replica was created on a peer's request. Empty otherwise. */
   readonly start: Uint8Array;
-  /** When others were last asked whether it is still a member. */
+  /** When the peers were last asked whether this replica is still a member. */
   askedAt: number;
 }
 
-/** Whoever has no leader and no vote asks so often. */
+/** How often a replica without a leader asks whether it is still a member. */
 const ASK_MS = 1_000;
 const NO_KEY = new Uint8Array(0);
 
 /**
- * The groups that have a replica on this node: how they come, and how they go.
+ * Creates and destroys the shard replicas on this node.
  *
- * They come by a split of a group that is here, or as the leader of a group says that this node is to have a replica. They go when
- * their members have changed so, and never come back under the same id.
+ * A replica is created by a local split, or on request of its group's leader. It is destroyed after a membership change
+ * has removed it, and its id is never used again.
  *
- * SAFETY: a replica that was removed, and of which somebody has not heard so.
- * Claim:   it never votes or acknowledges again, nor does anything in its place under its id.
- * Why:     its id is kept with its group, on the disk and before anything of it is deleted (`Storage.remove`), and nothing up to it is
- *          made again. A member says *gone* only of ids that a committed configuration has left behind, and ids are not used again.
- * Rests:   the network has proven who speaks.
- * Checked: test/kv/placement.test.ts
+ * SAFETY: a replica was removed, but some node does not know that yet.
+ * Claim:   no replica ever votes or acknowledges under that id again.
+ * Why:     a tombstone with the id is made durable before any data is deleted (`Storage.remove`), and no replica of
+ *          that group with an id up to the tombstone's is created again. Members send removal notices only for ids that
+ *          a committed configuration has dropped, and ids are not reused.
+ * Assumes: the transport has authenticated the sender.
+ * Tested:  test/kv/placement.test.ts
  */
 export class Residents<W> {
   readonly #o: ResidentsOptions<W>;
@@ -62,7 +62,7 @@ export class Residents<W> {
   readonly #early: EarlyMessages;
   readonly #lost: Lost;
   readonly #beginnings: Beginnings<W>;
-  /** What could not be removed yet. */
+  /** Deletions that failed, and are retried on the next tick. */
   #again: (readonly [group: number, replica: ReplicaId])[] = [];
 
   constructor(options: ResidentsOptions<W>) {
@@ -75,10 +75,11 @@ export class Residents<W> {
     this.#beginnings = new Beginnings(options);
   }
 
-  /** Those that the data folder holds. */
+  /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
     const { storage, id: node, group: first } = this.#o;
-    const recovered = [...storage.groups()].sort((a, b) => a.group - b.group); // as in onBirths
+    // A parent has a lower id than its children, and must be started first.
+    const recovered = [...storage.groups()].sort((a, b) => a.group - b.group);
     const isDamaged = recovered.some(({ group, damaged }) => group === first && damaged !== undefined);
     for (const recovery of recovered) {
       const { group, conf: saved, confIndex, damaged } = recovery;
@@ -96,12 +97,12 @@ export class Residents<W> {
     return this.#residents.get(group)?.hosted;
   }
 
-  /** Replicas that may have forgotten something; '': there are none. */
+  /** A warning about replicas that may have lost data, or an empty string if there are none. */
   get problem(): string {
     return this.#lost.problem;
   }
 
-  /** This node may have forgotten anything. */
+  /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
   doubt(): void {
     for (const { hosted, members } of this.#residents.values()) {
       this.#leave(hosted);
@@ -110,8 +111,8 @@ export class Residents<W> {
   }
 
   /**
-   * The first group has everything again, but for writing down so. Returns whether it may: what was split off it, and is forgotten here, has to
-   * be buried first.
+   * Called before the meta group's log repair is marked complete. If this node may have lost a replica of the shard
+   * that was split off the meta group, writes a tombstone for it. Returns true once the repair may complete.
    */
   bury(): boolean {
     const { forgotten } = this.#beginnings;
@@ -122,9 +123,9 @@ export class Residents<W> {
     return false;
   }
 
-  /** Splits have made these groups. */
+  /** Starts the replicas that local splits have created. */
   onBirths(births: readonly GroupBirth[]): void {
-    // A group may have been split itself meanwhile: it comes before its parts, which have higher numbers.
+    // A child may already have split again. Start it before its own children, which have higher ids.
     const inOrder = [...births].sort((a, b) => a.group - b.group);
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
       const members = decodeGroupConf(conf);
@@ -144,14 +145,17 @@ export class Residents<W> {
       const applied = { appliedIndex: index, appliedTerm: term, appliedRevision: revision, commit: index, term };
       const hosted = this.#begin({ ...newGroup(group), ...at, ...applied }, members, index);
       if (hosted === null) continue;
-      // Whoever led these keys leads them on, if it can.
+      // The parent's leader campaigns at once, so that it keeps leading these keys.
       if (this.#o.find(parent)?.group.node.role === 'leader') hosted.group.node.campaign();
       for (const vote of this.#early.takeVotes(group)) hosted.group.node.step(vote);
       this.#o.touch(hosted);
     }
   }
 
-  /** A message for a replica that is not here. @param from - its node */
+  /**
+   * Handles a Raft message for a replica that is not on this node.
+   * @param from - The sender's node id.
+   */
   onUnknown(from: number, group: number, message: Message): void {
     if (this.#leaving.has(group) || this.#lost.has(group)) return;
     if (message.to <= (this.#removed.get(group) ?? 0)) {
@@ -164,7 +168,10 @@ export class Residents<W> {
     this.#o.words.remind(from, { what: 'absent', group });
   }
 
-  /** May this one speak as a replica of the group? Who was removed is told so, but whoever still leads: it has somebody else lead first. */
+  /**
+   * Returns whether the group accepts messages from replica `from`. A removed replica is sent a removal notice instead,
+   * unless it is still the leader and has yet to transfer leadership.
+   */
   admits(hosted: Hosted<W>, { from }: Pick<Message, 'from'>): boolean {
     const { id: group, conf, node } = hosted.group;
     if (group === this.#o.group || node.leader === from || !isRemoved(conf, from)) return true;
@@ -188,7 +195,10 @@ export class Residents<W> {
     if (lost !== 0) this.#forget(group, lost);
   }
 
-  /** At each tick: those go whose group goes on without them. One that rests has a leader, who knows it as a member. */
+  /**
+   * Destroys the replicas that were removed from their groups. Quiescent replicas are skipped, because they have a
+   * leader that counts them as members.
+   */
   sweep(awake: Iterable<Hosted<W>>): void {
     this.#lost.look();
     for (const [group, replica] of this.#again.splice(0)) this.#forget(group, replica);
@@ -201,7 +211,10 @@ export class Residents<W> {
     }
   }
 
-  /** Who goes is not sent the record that says so, and those whom it knew may have gone, too. So it asks when it hears of no leader. */
+  /**
+   * Asks the peers whether a leaderless replica is still a member. A removed replica does not receive the entry that
+   * removes it. The members that it knows may be gone too, so the nodes in the shard map are asked as well.
+   */
   #ask(resident: Resident<W>): void {
     const { hosted, members } = resident;
     const { node, id: group } = hosted.group;
@@ -213,7 +226,10 @@ export class Residents<W> {
     for (const other of others) this.#o.words.tell(other, { what: 'whether', group, replica: members.id });
   }
 
-  /** Whoever leads a group calls for its replicas; so do those whom a split has made, until one of them leads. */
+  /**
+   * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
+   * leader yet.
+   */
   #summon(node: number, { hosted, members }: Resident<W>): void {
     const { conf, index } = members;
     const { node: raft, id: group } = hosted.group;
@@ -228,7 +244,10 @@ export class Residents<W> {
     this.#o.words.remind(node, { what: 'summons', group, replica, votes, index, conf: bytes, start });
   }
 
-  /** What its replica was sent before is lost. It may have to apply the next split, which brings others: they are not to wait for a heartbeat. */
+  /**
+   * Resends to a newly created replica at once, because earlier messages to it were dropped. Its log may contain
+   * another split, whose child should not have to wait for a heartbeat.
+   */
   #begins(node: number, { hosted }: Resident<W>): void {
     if (hosted.group.node.role !== 'leader') return;
     hosted.onForgot(node);
@@ -245,9 +264,11 @@ export class Residents<W> {
     const { machine, log } = this.#o.storage;
     const first = Buffer.from(start, 'latin1');
     if (this.#beginnings.isToCome(group, first, this.#starts())) return;
-    // Asked after the ranges, as another thread may split one of them meanwhile: this group may come from the new part.
+    // Check this after the key ranges: the apply thread may split one of them concurrently, and this group may descend
+    // from that child.
     if (this.#o.storage.isBirthDue()) return;
-    if (machine.place(group) !== null) return; // a split has just made it, and the next turn tells of its birth
+    // A split has just created the group, and the next turn starts its replica.
+    if (machine.place(group) !== null) return;
     const members = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isBuried = replica <= (this.#removed.get(group) ?? 0);
     if (isBuried || (votes && !this.#beginnings.isOwn(members.parent, replica))) {
@@ -258,7 +279,9 @@ export class Residents<W> {
     this.#begin(newGroup(group), members, index, first);
   }
 
-  /** One that leaves counts until it is gone: a split that it has applied may still be on its way into the store. */
+  /**
+   * Includes groups that are being deleted, because a split that they executed may still be on its way into the store.
+   */
   *#starts(): Iterable<readonly [group: number, start: Uint8Array]> {
     yield [this.#o.group, NO_KEY];
     for (const [group, { start }] of this.#residents) yield [group, start];
@@ -270,7 +293,8 @@ export class Residents<W> {
     const { group } = recovery;
     const replica = replicaAt(conf, node);
     if (replica === 0) {
-      // It came to the old group after the split, or has left this one: what is here of it is nobody's, whichever replica it was.
+      // This node joined the parent after the split, or has left this group. The local data belongs to no current
+      // member.
       this.#forget(group, replicaOn(node, Math.max(0, countOf(conf.nextId) - 1)));
       return null;
     }
@@ -285,7 +309,7 @@ export class Residents<W> {
     });
     hosted.group.node.mayCampaign(this.#o.takesPart());
     this.#residents.set(group, { hosted, members, start, askedAt: this.#o.clock.now() });
-    logger.info('a replica of another group is here', { event: 'replica-added', replica: node, group });
+    logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
     this.#o.onCome(hosted);
     const leader = this.#early.takeLeader(group);
     if (leader !== 0) this.#o.words.tell(leader, { what: 'here', group });
@@ -294,7 +318,7 @@ export class Residents<W> {
 
   #remove({ hosted, members }: Resident<W>): void {
     const { id: group } = hosted.group;
-    this.#o.logger.info('the replica of a group goes', { replica: this.#o.id, group });
+    this.#o.logger.info('removing a shard replica', { replica: this.#o.id, group });
     this.#leave(hosted);
     this.#forget(group, members.id);
   }
@@ -309,7 +333,7 @@ export class Residents<W> {
     const { storage, tags } = this.#o;
     this.#leaving.add(group);
     const tag = tags.take((status) => {
-      // A snapshot of it may still be on its way into the store, or the disk may be full.
+      // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
       if (status !== 0) {
         this.#again.push([group, replica]);
         return;

@@ -5,9 +5,9 @@ import type { Message } from '../../raft/messages.js';
 import type { Hosted } from '../hosted.js';
 import type { Words } from '../peers/words.js';
 
-/** So long has a group nothing to do before it rests. */
+/** How long a group must be idle before it quiesces. */
 const CALM_MS = 1_000;
-/** So often its leader asks anew whether all still agree. */
+/** How often the leader of a quiescent group asks its followers to confirm again. */
 const ASK_MS = 60_000;
 
 export interface RestOptions {
@@ -19,43 +19,43 @@ export interface RestOptions {
 
 export type RestWord = GroupWord & { what: 'rest' | 'rests' | 'woken' };
 
-/** What asks more of a follower than an answer. */
+/** The message types that unquiesce a follower, because they need more than a reply. */
 const WAKING: ReadonlySet<Message['type']> = new Set(['append', 'snapshot', 'preVote', 'vote', 'timeoutNow']);
 
 interface Calm {
   readonly since: number;
-  /** Its log ended there. */
+  /** The last log index when the idle period began. */
   readonly index: number;
 }
 
 interface Asked {
   readonly index: number;
   readonly term: number;
-  /** Nodes that have not agreed yet. */
+  /** The nodes that have not agreed yet. */
   readonly open: Set<number>;
 }
 
-// SAFETY: groups that do not tick.
-// Claim:   a group whose leader is gone has another one within an election timeout and an election, as if it had ticked; and nothing
-//          rests on this but how soon.
-// Why:     A leader whose group has nothing to do, and whose members that can be reached hold and have committed all of its log, tells them
-//          that it is going to rest; when they agree, none of them ticks any more. A member takes its leader for alive as long as
-//          the leader's node is: that one lets it hear so, whatever else they have to tell each other. Messages of the group, requests
-//          that its leader has to answer, and a node that is lost or comes back end the rest. Time that did not pass is held
-//          against nobody, as in a process that was paused. Votes, quorums and terms are as ever.
-// Rests:   a connection ends with its process (transport), so nobody takes a restarted node for the leader that it was.
-// Not:     a leader that gives up its place without telling anybody, and cannot stand again: its followers find that when its
-//          question, once a minute, does not come.
-// Checked: test/kv/quiet.test.ts
-/** Which groups tick, and which rest. */
+// SAFETY: quiescent groups do not tick.
+// Claim:   a group whose leader fails elects a new one within an election timeout plus an election, as if it had
+//          ticked. Quiescence affects only timing, never Raft's safety.
+// Why:     a leader asks to quiesce only if its group is idle, and all reachable members have and have committed its
+//          whole log. Once they agree, all of them stop ticking. A follower then considers its leader alive as long as
+//          frames arrive from the leader's node, which sends keep-alives. The group unquiesces on a Raft message, on a
+//          request to its leader, or when a member's node disconnects or reconnects. Skipped ticks look like a process
+//          pause to Raft, and votes, quorums and terms are unchanged.
+// Assumes: a connection ends with its process, so a restarted node is not mistaken for the former leader. If a leader
+//          silently steps down and cannot campaign, its followers notice only when its once-a-minute confirmation fails
+//          to arrive.
+// Tested:  test/kv/quiet.test.ts
+/** Decides which replicas are active and tick, and which are quiescent. */
 export class Rest<W> {
   readonly awake = new Set<Hosted<W>>();
   readonly #o: RestOptions;
   readonly #calm = new Map<Hosted<W>, Calm>();
   readonly #asked = new Map<Hosted<W>, Asked>();
-  /** Since when all agreed; who has rested the longest comes first. */
+  /** The time at which each quiescent replica last confirmed that state, oldest first. */
   readonly #resting = new Map<Hosted<W>, number>();
-  /** Those that rest, by each node that leads them, or that has to hear from here that they are led. */
+  /** For each peer, the quiescent replicas whose leader is on that peer, or that lead a follower on it. */
   readonly #ties = new Map<number, Set<Hosted<W>>>();
   readonly #heardAt = new Map<number, number>();
   #lookedAt = 0;
@@ -68,30 +68,35 @@ export class Rest<W> {
     return this.#resting.size;
   }
 
-  /** A message has come. What tells of nothing new wakes nobody: it may have been on its way when the group went to rest. */
+  /**
+   * Unquiesces a replica if the message needs work. Heartbeats and their replies do not, because they may have been in
+   * flight when the group quiesced.
+   */
   onMessage(hosted: Hosted<W>, { type }: Message): void {
     const { node, id: group } = hosted.group;
     const isNews = node.role === 'leader' ? type !== 'heartbeatReply' : WAKING.has(type);
     if (!isNews || !this.#resting.has(hosted)) return;
     this.wake(hosted);
-    // The candidate may not reach the leader. That one would rest on, and be deposed without knowing it.
+    // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
     if (type === 'preVote' && node.role === 'follower' && node.leader !== 0)
       this.#o.words.tell(nodeOf(node.leader), { what: 'woken', group });
   }
 
-  /** The group has something to do here. Others that follow a leader need no time to pass for that. */
+  /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
   onWork(hosted: Hosted<W>): void {
     if (this.#resting.has(hosted) && hosted.group.node.role === 'leader') this.wake(hosted);
   }
 
-  /** It has had a turn, in which a message that woke nobody may have told of something after all. */
+  /**
+   * Unquiesces a replica if its turn has left it leaderless, with an unhealthy disk, or as a leader that is no longer
+   * idle.
+   */
   afterTurn(hosted: Hosted<W>): void {
     const { role, leader } = hosted.group.node;
     const isDisturbed = role === 'leader' && this.#resting.has(hosted) && !hosted.isCalm;
     if (leader === 0 || hosted.isUnfit || isDisturbed) this.wake(hosted);
   }
 
-  /** It does not rest from now on. */
   wake(hosted: Hosted<W>): void {
     this.#calm.delete(hosted);
     this.#asked.delete(hosted);
@@ -104,18 +109,21 @@ export class Rest<W> {
     this.awake.delete(hosted);
   }
 
-  /** That node lives. */
+  /** Records that a frame has arrived from `node`. */
   heard(node: number): void {
     this.#heardAt.set(node, this.#o.clock.now());
   }
 
-  /** A node has come or gone: those are awake that are led from there, or lead somebody there. */
+  /** Unquiesces the replicas whose leader or follower is on a node that has connected or disconnected. */
   onConnected(node: number): void {
     this.heard(node);
     for (const hosted of [...(this.#ties.get(node) ?? [])]) this.wake(hosted);
   }
 
-  /** At each tick, before those of the groups. @param mayRest - not the group that tells nodes of each other */
+  /**
+   * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
+   * @param mayQuiesce - Returns false for the meta group, which always stays active.
+   */
   look(now: number, mayRest: (hosted: Hosted<W>) => boolean): void {
     for (const hosted of this.awake) {
       const { lastIndex: index } = hosted.group.node;
@@ -150,7 +158,7 @@ export class Rest<W> {
     if (word.what === 'rest') {
       if (nodeOf(node.leader) !== from || node.term !== term || node.commit !== index) return;
       if (!hosted.holdsAll) {
-        hosted.group.demandApply(); // so that it agrees when it is asked again
+        hosted.group.demandApply(); // so that it can agree to the next request
         return;
       }
       this.#rest(hosted);
@@ -166,11 +174,12 @@ export class Rest<W> {
   #suggest(hosted: Hosted<W>, now: number): void {
     const { node, id: group, conf } = hosted.group;
     const { term, lastIndex: index } = node;
-    this.#calm.set(hosted, { since: now, index }); // it is asked again, should somebody not answer
+    this.#calm.set(hosted, { since: now, index }); // repeats the request if a follower does not reply
     const others = [...conf.members.keys()].filter((id) => id !== node.id).map(nodeOf);
     const open = new Set(others.filter((other) => this.#o.isConnected(other)));
     const isThere = (id: number): boolean => id === node.id || open.has(nodeOf(id));
-    if (node.conf.verdict(isThere) !== 'won') return; // it is going to find that it leads no more
+    // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
+    if (node.conf.verdict(isThere) !== 'won') return;
     this.#asked.set(hosted, { index, term, open });
     for (const other of open) this.#o.words.tell(other, { what: 'rest', group, term, index });
     if (open.size === 0) this.#rest(hosted);

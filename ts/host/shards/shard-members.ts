@@ -8,8 +8,8 @@ import type { Circle } from '../members/witnesses.js';
 const NOTHING = new Uint8Array(0);
 
 /**
- * Who belongs to a group that is not the first one. Who a node is, where it is, and whether it has lost its memory is known of
- * the first group (membership.ts), to which all nodes belong; here they are replicas on these nodes.
+ * The members of a shard. They are plain replica ids, because node identity, addresses and data loss are tracked by the
+ * meta group's `Membership`.
  */
 export class ShardMembers implements Members {
   readonly id: ReplicaId;
@@ -18,7 +18,7 @@ export class ShardMembers implements Members {
   #conf: GroupConf;
   #index: number;
 
-  /** @param index - of the record that says so */
+  /** @param index - The log index of `conf`. */
   constructor(id: ReplicaId, build: Build, conf: GroupConf, index: number) {
     this.id = id;
     this.build = build;
@@ -38,7 +38,7 @@ export class ShardMembers implements Members {
     return { members: [...this.#conf.members.keys()], nextId: this.#conf.nextId };
   }
 
-  /** Does the group go on without this replica? */
+  /** True if the committed configuration no longer includes this replica. */
   get isLeft(): boolean {
     return !this.#conf.members.has(this.id);
   }
@@ -51,7 +51,6 @@ export class ShardMembers implements Members {
     return [];
   }
 
-  /** What came with a snapshot. */
   note(conf: Uint8Array, index: number): void {
     this.adopt(decodeGroupConf(conf), index);
   }
@@ -65,7 +64,7 @@ export class ShardMembers implements Members {
   proposed(): void {}
 }
 
-/** The replica that a node has by these members, the latest if there are two; 0: none. */
+/** Returns the id of the member on `node`, or zero if there is none. If there are two, returns the newer one. */
 export function replicaAt({ members }: Pick<GroupConf, 'members'>, node: number): ReplicaId {
   return Math.max(0, ...[...members.keys()].filter((id) => nodeOf(id) === node));
 }

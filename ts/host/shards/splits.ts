@@ -3,34 +3,34 @@ import { ROLE } from '../../proto/group-conf.js';
 import { replicaOn } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
-/** A group that a split has made, as the one that it was a part of sees it. */
+/** The parent's view of a group that a split has created. */
 export interface Newborn {
-  /** It has committed a record of its own, so a majority of its replicas have it. */
+  /** True once the child has committed an entry of its own, which means that a quorum of its replicas exists. */
   readonly isSettled: boolean;
 }
 
-// SAFETY: a new group, whose replicas come into being at different times.
-// Claim:   it always gets a majority, each of its members in time, and no leader without the state that the split gave it.
-// Why:     No member of the old group comes or goes, leaving a joint configuration included, until the new one has committed a record: so
-//          the members of both are the same nodes. Each makes its replica when it applies the split. Whom a snapshot brings past that is
-//          called by the others (residents.ts) and begins without a state: it votes, and stands for no election before it has one
-//          (`RaftConfig.needsState`).
-// Rests:   a leader changes members only when it has applied all that it found in its log, so it knows of all earlier splits.
-//          What is known of a newborn outlives restarts: its first configuration names the group that it comes from.
-// Checked: test/kv/splits.test.ts, test/kv/split-races.test.ts
-/** The splits of one group that are under way. */
+// SAFETY: the replicas of a split child are created at different times.
+// Claim:   the child always reaches a quorum, every member is eventually created, and no replica leads without the
+//          state from the split.
+// Why:     the parent makes no membership change, and does not leave a joint configuration, until the child has
+//          committed an entry. Both thus have members on the same nodes, and each node creates its replica when it
+//          applies the split. A node that skips the split by installing a snapshot is asked to create an empty replica
+//          (`ReplicaLifecycle`). That replica votes, but does not campaign until it has received the state.
+// Assumes: a leader changes members only after applying the entries of earlier terms, so it knows all earlier splits.
+//          Pending children are known again after a restart, because a child's first configuration names its parent.
+// Tested:  test/kv/splits.test.ts, test/kv/split-races.test.ts
+/** Tracks the splits of one group that are in progress. */
 export class Splits {
   #last = 0;
   #newborns: readonly Newborn[] = [];
-  /** Those that were applied since this process began. */
+  /** The number of splits applied since this process started. */
   done = 0;
 
-  /** The log has a split record at `index`. */
   appended(index: number): void {
     this.#last = index;
   }
 
-  /** The log was cut back, or replaced: it ends at `index` now. */
+  /** Called when the log was truncated or replaced, and now ends at `index`. */
   endsAt(index: number): void {
     this.#last = Math.min(this.#last, index);
   }
@@ -40,12 +40,12 @@ export class Splits {
     this.#newborns = [...this.#newborns, newborn];
   }
 
-  /** Is there a split between `applied` and `target` that is to be applied soon? */
+  /** Returns whether the last split entry is in `(applied, target]`. */
   isAwaited(applied: number, target: number): boolean {
     return applied < this.#last && this.#last <= target;
   }
 
-  /** May members change, where all up to `applied` is applied? */
+  /** Returns whether all splits are applied and their children have committed, so that the membership may change. */
   isOver(applied: number): boolean {
     return this.#last <= applied && this.#isSettled();
   }
@@ -56,7 +56,9 @@ export class Splits {
   }
 }
 
-/** The members of a group that begins as a part of `parent`: the same replicas, as of the split. */
+/**
+ * Returns the first configuration of a split child. It has the same replicas as the parent at the time of the split.
+ */
 export function confOfNewborn(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
   const members = [...conf.members].map(([id, { role }]) => [id, { uid: null, role, address: '' }] as const);
   return {
@@ -69,7 +71,7 @@ export function confOfNewborn(conf: GroupConf, parent: number, origin: ShardOrig
   };
 }
 
-/** Is the group passing from one configuration to the next? */
+/** Returns whether the configuration is joint. */
 export function isPassing({ members }: GroupConf): boolean {
   return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
 }

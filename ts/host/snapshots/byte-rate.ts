@@ -1,11 +1,11 @@
-/** How many bytes may leave now, so that over any longer while no more than a rate of them do. */
+/** A token bucket that limits the average number of bytes sent per second. */
 export class ByteRate {
   readonly #perMs: number;
   readonly #burst: number;
   #allowance: number;
   #at: number;
 
-  /** @param burstMs - what was not used is kept for so long */
+  /** @param burstMs - The bucket's capacity, in milliseconds of the rate. */
   constructor(bytesPerSecond: number, burstMs: number, now: number) {
     this.#perMs = bytesPerSecond / 1000;
     this.#burst = this.#perMs * burstMs;
@@ -13,7 +13,7 @@ export class ByteRate {
     this.#at = now;
   }
 
-  /** May something leave? A piece may pass the allowance; those behind it wait the longer for it. */
+  /** Returns whether a chunk may be sent now. A chunk may overdraw the allowance, which delays the following ones. */
   allows(now: number): boolean {
     this.#allowance = Math.min(this.#burst, this.#allowance + this.#perMs * (now - this.#at));
     this.#at = now;

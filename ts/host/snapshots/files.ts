@@ -1,55 +1,63 @@
 import type { EraftError } from '../../base/errors.js';
 import type { SnapshotPoint } from '../../raft/ready.js';
 
-/** What is announced of a snapshot before it comes. */
+/** The description of a snapshot that the sender offers before the transfer. */
 export interface AnnouncedSnapshot extends SnapshotPoint {
-  /** 32 hex digits, drawn when it was made: says whether two are one. */
+  /** 32 random hexadecimal digits that identify the snapshot. */
   readonly id: string;
-  /** Pieces that travel, header and trailer included. */
+  /** The number of chunks, including the header and the trailer. */
   readonly chunks: number;
   readonly bytes: number;
 }
 
 /** A snapshot that is complete, durable and verified. */
 export interface SnapshotInfo extends AnnouncedSnapshot {
-  /** Log time of its last entry, ms. */
+  /** The log time of its last entry, in milliseconds. */
   readonly time: number;
   /** The first revision that the next record may have. */
   readonly nextRevision: number;
-  /** The membership as its maker held it, as `encodeGroupConf` wrote it; empty: none. */
+  /** The encoded configuration of the replica that created it. Empty if there is none. */
   readonly conf: Uint8Array;
 }
 
-/** How what was asked for ended: the error, or null and the value. In a later turn, and the last word. */
+/** Receives either an error or a value. It is called exactly once, in a later turn. */
 export type Done<T> = (error: EraftError | null, value: T | null) => void;
 
 /**
- * The snapshots of one group, as this replica's disk holds them. One is being made, one received and one installed at a time.
+ * The snapshot files of one replica. At most one is being created, one received and one installed at a time.
  *
- * Whatever error comes has changed nothing, or has ended the storage, which tells of that by itself.
+ * A failed operation has either changed nothing or failed the storage engine, which reports that separately.
  */
 export interface SnapshotFiles {
   /**
-   * The one that was completed last, made or received; null: none. Others go, and so does this one when the log has been cut
-   * beyond it; none of them while it is held.
+   * Returns the most recently created or received snapshot, or null if there is none. Older snapshots are deleted, as
+   * is this one once the log is compacted past it. A pinned snapshot is never deleted.
    */
   latest(): SnapshotInfo | null;
   hold(id: string): void;
   release(id: string): void;
-  /** Makes one of what is applied now; applies go on meanwhile. */
+  /** Creates a snapshot at the current applied index. Entries continue to be applied while it is written. */
   make(done: Done<SnapshotInfo>): void;
-  /** Begins one of what is applied now, or of any group in a cut, for somebody who reads along; it is not kept here. Answers its number. */
+  /**
+   * Opens a snapshot as a stream, without storing a file, and passes the stream id to `done`. It contains the current
+   * applied state or, if `source` is given, that group's part of a cross-shard snapshot.
+   */
   openStream(done: Done<number>, of?: { readonly cut: number; readonly group: number }): void;
-  /** Its next bytes; none: that was all. */
+  /** Reads the next bytes of a stream. An empty result marks the end. */
   readStream(stream: number, done: Done<Uint8Array>): void;
-  /** Must be called in the end. */
+  /** Must be called for every opened stream. */
   closeStream(stream: number): void;
-  /** One chunk as it stands in the file, its checksum verified. */
+  /** Reads one chunk of a snapshot file and verifies its checksum. */
   read(id: string, chunk: number, done: Done<Uint8Array>): void;
-  /** Takes in what was announced: answers from which chunk on. What is there of it from an earlier time counts. */
+  /** Starts or resumes receiving a snapshot, and passes the number of the first missing chunk to `done`. */
   receive(announced: AnnouncedSnapshot, done: Done<number>): void;
-  /** The next chunk, copied before this returns. Answers what is wanted then; the number of chunks: it is complete. */
+  /**
+   * Stores a chunk, which is copied before this returns. Passes the number of the next missing chunk to `done`, or the
+   * chunk count if the snapshot is complete.
+   */
   receiveChunk(chunk: number, bytes: Uint8Array, done: Done<number>): void;
-  /** Replaces state machine and log by a complete snapshot, crash-safely, and notes this membership with it. */
+  /**
+   * Replaces the state machine and the log with a complete snapshot, and saves `conf` with it. Safe against crashes.
+   */
   install(point: SnapshotPoint, conf: Uint8Array, done: Done<true>): void;
 }

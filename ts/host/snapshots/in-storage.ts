@@ -4,7 +4,7 @@ import type { SnapshotStore } from '../../storage/index.js';
 import type { Tags } from '../tags.js';
 import type { AnnouncedSnapshot, Done, SnapshotFiles, SnapshotInfo } from './files.js';
 
-/** The snapshots of one group in a storage, whose answers come by tags. */
+/** Implements `SnapshotFiles` on the storage engine, whose responses arrive by request tag. */
 export class StorageSnapshots implements SnapshotFiles {
   readonly #store: SnapshotStore;
   readonly #group: number;
@@ -73,11 +73,14 @@ export class StorageSnapshots implements SnapshotFiles {
 
   #made(): SnapshotInfo {
     const latest = this.latest();
-    if (latest === null) throw new Error('a snapshot was made, and there is none');
+    if (latest === null) throw new Error('the storage engine created a snapshot but does not list it');
     return latest;
   }
 
-  /** @param value - of the answer's bytes, which are lent for the call */
+  /**
+   * Returns a request tag whose response calls `done`.
+   * @param decode - Converts the response bytes, which are valid only during the call.
+   */
   #tag<T>(done: Done<T>, value: (bytes: Uint8Array) => T): number {
     return this.#tags.take((status, slab, start, end) => {
       const bytes = slab.subarray(start, end);

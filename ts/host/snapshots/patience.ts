@@ -1,32 +1,36 @@
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
-/** `maxLogBytes` times this is the longest log that is kept for somebody. */
+/** The log kept for a recovering follower is at most this many times `maxLogBytes`. */
 const LOG_TIMES_MAX = 8;
 
 interface Recovering {
-  /** Snapshots for it, one after the other, with the one that is being made. */
+  /** The number of snapshots tried for this follower, including one that is still being created. */
   readonly attempts: number;
-  /** Is the last one still being made? */
+  /** True while the latest of them is being created. */
   readonly isMade: boolean;
-  /** Of the last one; then what it holds. */
+  /** The index of the latest snapshot, and later the follower's match index. */
   index: number;
 }
 
 /**
- * Followers that are brought up by a snapshot, until they hold the newest part of the log.
+ * Retains the log for followers that recover from a snapshot, until they have caught up.
  *
- * SAFETY: a large store, and a log that grows quickly.
- * Claim:   a follower that can take in more than is written catches up, however the limits are chosen.
- * Why:     the log behind its snapshot is kept until it is there, up to some length. If the log was cut all the same, the next
- *          snapshot is sent twice as fast, and the log behind it may grow to twice the length: in the end the snapshot is there in time.
- * Rests:   the disk: on a full one the log is cut as if nobody needed it.
- * Checked: test/host/patience.test.ts.
+ * SAFETY: the store is large, and the log grows quickly during the transfer.
+ * Claim:   a follower that can receive faster than clients write eventually catches up, whatever the configured limits.
+ * Why:     the entries after its snapshot are kept, up to a limit. If they are compacted anyway, the next snapshot is
+ *          sent twice as fast, and the limit doubles, up to `LOG_LIMIT_FACTOR_MAX`. Eventually a snapshot arrives in
+ *          time.
+ * Assumes: the disk has space. On a full disk, the log limits are not extended.
+ * Tested:  test/host/patience.test.ts
  */
 export class Patience {
   readonly #followers = new Map<ReplicaId, Recovering>();
 
-  /** A snapshot of `index` is going to `id`. The same one again is no further attempt: it was not the log that came in its way. */
+  /**
+   * Called when the snapshot at `index` starts being sent to `id`. Resending the same one is not a new attempt, because
+   * compaction did not cause the failure.
+   */
   begin(id: ReplicaId, index: number): void {
     const before = this.#followers.get(id);
     if (before !== undefined && index <= before.index && !before.isMade) return;
@@ -35,19 +39,20 @@ export class Patience {
   }
 
   /**
-   * There is no snapshot that the log follows. One is made now: what follows it is kept, and more of it if this one came too late, too.
+   * Called when a new snapshot must be created for `id`. Retains the log after it, and counts a new attempt if the
+   * previous snapshot became outdated.
    *
-   * @param latest - what the last snapshot holds; 0: there is none
-   * @param newest - what the next one will hold at least
+   * @param latestIndex - The index of the latest snapshot, or zero if there is none.
+   * @param nextIndexMin - A lower bound for the index of the next snapshot.
    */
   wait(id: ReplicaId, latest: number, newest: number): void {
     const before = this.#followers.get(id);
     if (before !== undefined && latest < before.index) return;
-    const index = Math.max(newest, latest + 1); // asked again before the next one is there, it is no further attempt
+    const index = Math.max(newest, latest + 1); // Makes repeated calls return early until the next snapshot exists.
     this.#followers.set(id, { attempts: (before?.attempts ?? 0) + 1, isMade: true, index });
   }
 
-  /** `trailingLogBytes`: who lacks less has caught up. */
+  /** Stops tracking followers that have left the group, or that are within `trailingLogBytes` of the end of the log. */
   look(node: Pick<RaftNode, 'role' | 'progress' | 'startOfLast'>, trailingLogBytes: number): void {
     if (this.#followers.size === 0) return;
     if (node.role !== 'leader') this.#followers.clear();
@@ -62,18 +67,18 @@ export class Patience {
     }
   }
 
-  /** The log behind here is needed; Infinity: by nobody. */
+  /** The entries after this index must be kept. Infinity if no follower is recovering. */
   get keepsLogFrom(): number {
     return Math.min(...[...this.#followers.values()].map(({ index }) => index));
   }
 
-  /** How often the limits of the log may be exceeded for these followers. */
+  /** The factor by which the log may exceed its limits for these followers. */
   get logTimes(): number {
     const attempts = Math.max(1, ...[...this.#followers.values()].map((follower) => follower.attempts));
     return Math.min(2 ** attempts, LOG_TIMES_MAX);
   }
 
-  /** How often the limit of the rate may be, for this one. */
+  /** Returns the factor by which the snapshot rate limit is raised for this follower. */
   rateTimes(id: ReplicaId): number {
     return 2 ** Math.max(0, (this.#followers.get(id)?.attempts ?? 1) - 1);
   }

@@ -10,8 +10,8 @@ import type { Network } from '../../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-const CHUNKS_WAITING_MAX = 4; // not yet written: more than any sender's window
-/** After an installation that could not be done. */
+const CHUNKS_WAITING_MAX = 4; // chunks not yet written; larger than any sender's window
+/** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotReceiverOptions {
@@ -22,35 +22,35 @@ export interface SnapshotReceiverOptions {
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Something was given to the network. */
+  /** Must be called after a frame was queued. */
   readonly sent: () => void;
 }
 
 interface Incoming {
-  /** A node. */
+  /** The sender's node id. */
   from: number;
   offer: SnapshotOffer;
-  /** The next chunk that may come; those before it are written or on their way to the disk. -1: not yet known. */
+  /** The next chunk to accept, or -1 while that is unknown. Earlier chunks are written or being written. */
   expected: number;
   waiting: number;
 }
 
 /**
- * Takes in the snapshot that the leader's host offers. One at a time; what another leader offers takes its place.
+ * Receives one snapshot at a time from the leader. An offer of a different snapshot replaces the transfer in progress.
  *
- * SAFETY: bytes from outside that are to become the whole state.
- * Claim:   the core hears of a snapshot only when every byte of it is here, verified and durable, and the old state has not
- *          been touched before. Nothing that a peer sends chooses a name on this disk.
- * Why:     chunks go to a file of their own, named by index and term; each is verified against its checksum and its place,
- *          and the last one against all of them, before the file is complete. `mayStep` holds the core's message back
- *          until then.
- * Rests:   native/core/src/snapshot/receiver.rs; the installation verifies all of it once more (engine/snapshots).
- * Checked: test/host/snapshot-transfer.test.ts.
+ * SAFETY: bytes from the network are about to replace the replica's whole state.
+ * Claim:   the Raft core learns of a snapshot only when all of it is received, verified and durable, and the old state
+ *          is untouched until then. No string from a peer is used as a file name.
+ * Why:     chunks are written to a separate file, named by index and term. Each chunk's checksum and position are
+ *          verified, and the last chunk is verified against all others, before the file counts as complete. `mayStep`
+ *          withholds the Raft snapshot message until then.
+ * Assumes: native/core/src/snapshot/receiver.rs performs these checks. Installation verifies the whole file again.
+ * Tested:  test/host/snapshot-transfer.test.ts
  */
 export class SnapshotReceiver {
   readonly #o: SnapshotReceiverOptions;
   #incoming: Incoming | null = null;
-  #complete: SnapshotInfo | null = null; // held
+  #complete: SnapshotInfo | null = null; // a completely received snapshot, pinned until it is installed or obsolete
   #notBefore = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotReceiverOptions) {
@@ -66,7 +66,7 @@ export class SnapshotReceiver {
     }
     const known = this.#incoming;
     if (known !== null && known.offer.id === id && known.offer.bytes === bytes) {
-      // The same snapshot, offered again: on a new connection, or since something was lost on the way.
+      // The same snapshot is offered again, after a reconnection or a lost frame.
       known.from = from;
       known.offer = offer;
       if (known.expected >= 0) this.#answer(from, transfer, known.expected, '');
@@ -89,7 +89,7 @@ export class SnapshotReceiver {
   onChunk(from: number, { transfer, number }: SnapshotChunk, chunk: Uint8Array): void {
     const incoming = this.#incoming;
     if (incoming === null || incoming.from !== from || incoming.offer.transfer !== transfer) return;
-    // One that came twice, or behind one that was lost: the sender offers again, and is told where to go on.
+    // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
     if (number !== incoming.expected || incoming.waiting >= CHUNKS_WAITING_MAX) return;
     incoming.expected += 1;
     incoming.waiting += 1;
@@ -101,7 +101,7 @@ export class SnapshotReceiver {
     });
   }
 
-  /** The complete snapshot that ends there; null: it is not here. */
+  /** Returns the complete local snapshot at the given index and term, or null if there is none. */
   held({ index, term }: SnapshotPoint): SnapshotInfo | null {
     for (const info of [this.#complete, this.#o.files.latest()]) {
       if (info !== null && info.index === index && info.term === term) return info;
@@ -109,18 +109,21 @@ export class SnapshotReceiver {
     return null;
   }
 
-  /** Is the core to hear this? Not before all of the snapshot is here, unless it is of no use to it anyhow. */
+  /**
+   * Returns whether a snapshot message may be passed to the Raft core: if the snapshot is complete, or the core will
+   * ignore it.
+   */
   mayStep(m: SnapshotMessage): boolean {
     const { node, clock } = this.#o;
     const needless = m.term < node.term || m.index <= node.commit || node.termAt(m.index) === m.logTerm;
     if (needless || node.installing) return true;
     if (clock.now() < this.#notBefore) return false;
     if (this.held({ index: m.index, term: m.logTerm }) !== null) return true;
-    this.#answer(nodeOf(m.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: no such snapshot is here');
+    this.#answer(nodeOf(m.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot');
     return false;
   }
 
-  /** What was received and is of no use any more, since as much has come by the log, is kept for nobody. */
+  /** Discards received snapshots that log replication has made obsolete. */
   advance(): void {
     const { commit, installing } = this.#o.node;
     if (installing) return;
@@ -128,16 +131,15 @@ export class SnapshotReceiver {
     if (this.#incoming !== null && this.#incoming.offer.index <= commit) this.#incoming = null;
   }
 
-  /** How far the snapshot is that comes in; '' = none does. */
+  /** The progress of the incoming snapshot, for the node's status. Empty if there is none. */
   get remark(): string {
     const incoming = this.#incoming;
     if (incoming === null || incoming.expected < 0) return '';
     const { index, bytes, chunks } = incoming.offer;
     const percent = Math.floor((100 * incoming.expected) / chunks);
-    return `this replica was far behind and is being sent a snapshot of entry ${index}: ${percent} % of ${bytes} bytes are here`;
+    return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
   }
 
-  /** What came in is installed, or could not be. */
   onInstalled(done: boolean): void {
     if (!done) this.#notBefore = this.#o.clock.now() + RETRY_MS;
     this.#incoming = null;
@@ -146,8 +148,8 @@ export class SnapshotReceiver {
 
   #refusal(from: number, { term, index }: SnapshotOffer): string {
     const { node } = this.#o;
-    if (term !== node.term || nodeOf(node.leader) !== from) return 'ERAFT_NOT_LEADER: another term, or another leader';
-    if (index <= node.commit) return `ERAFT_BAD_REQUEST: all up to ${node.commit} is here`;
+    if (term !== node.term || nodeOf(node.leader) !== from) return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
+    if (index <= node.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${node.commit}`;
     return node.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
   }
 
@@ -157,7 +159,7 @@ export class SnapshotReceiver {
     this.#answer(from, offer.transfer, next, '');
   }
 
-  /** It is complete: another one that is made here meanwhile must not take its place. */
+  /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
   #keep(id: string): void {
     const { files } = this.#o;
     const latest = files.latest();
@@ -172,15 +174,18 @@ export class SnapshotReceiver {
     this.#complete = null;
   }
 
-  /** The disk, or the bytes, or another one in its place: what is here of it counts when it is offered again. */
+  /**
+   * Ends a transfer after a disk error or an invalid chunk, unless it was superseded. The stored chunks are reused if
+   * the snapshot is offered again.
+   */
   #abandon(incoming: Incoming, error: EraftError | null): void {
     if (this.#incoming !== incoming) return;
     this.#incoming = null;
     const { from, offer } = incoming;
-    const why = error === null ? 'ERAFT_FAILED: it was not taken' : `${error.code}: ${error.message}`;
+    const why = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
     this.#answer(from, offer.transfer, 0, why);
     const { group, logger } = this.#o;
-    logger.warn('a snapshot was refused', { peer: from, group, index: offer.index, error });
+    logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
   #answer(to: number, transfer: number, next: number, refused: string): void {

@@ -12,13 +12,13 @@ import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import { Patience } from './patience.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-/** Chunks on their way to one follower. Each is as long as an append, or shorter. */
+/** The maximum number of unacknowledged chunks per follower. A chunk is no larger than an append. */
 const WINDOW_CHUNKS = 2;
-/** No chunk leaves while more than this waits for the peer: appends and heartbeats go first. */
+/** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
 const QUEUE_BYTES_MAX = 256 * KiB;
 const PATIENCE_MS = 3_000;
-const OFFERS_MAX = 10; // in a row, without an answer
-/** After a transfer that came to nothing. */
+const OFFERS_MAX = 10; // consecutive offers without a response
+/** The delay before a failed transfer is retried. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotSenderOptions {
@@ -33,13 +33,13 @@ export interface SnapshotSenderOptions {
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: ReplicaLimits;
-  /** Of all groups together. */
+  /** Shared by all replicas of the node. */
   readonly traffic: SnapshotTraffic;
-  /** A complete snapshot that the log follows is wanted. Asked again and again until there is one. */
+  /** Requests a new snapshot from which the log continues. Called repeatedly until one exists. */
   readonly want: () => void;
-  /** Of the record that names the members of now. */
+  /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
-  /** Something was given to the network. */
+  /** Must be called after a frame was queued. */
   readonly sent: () => void;
 }
 
@@ -47,29 +47,32 @@ type Phase = 'queued' | 'offered' | 'sending' | 'held';
 
 interface Transfer {
   readonly to: ReplicaId;
-  /** queued: waits for a snapshot, a free stream or a connection. held: the follower's host has all of it. */
+  /**
+   * A `queued` transfer waits for a snapshot, a free stream or a connection. A `delivered` one has been fully received.
+   */
   phase: Phase;
   number: number;
   snapshot: SnapshotInfo | null;
-  /** The next chunk to send; all before `taken` are with the follower. */
+  /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
   next: number;
   taken: number;
   reading: boolean;
-  /** Of the last sign of life, or of the last offer. */
+  /** The time of the last response or offer. */
   since: number;
   offers: number;
 }
 
 /**
- * Brings snapshots to the followers that the core names, until each of them needs none any more.
+ * Sends snapshots to the followers that the Raft core names, until they no longer need one.
  *
- * SAFETY: a stream of megabytes on the connection that carries heartbeats and appends.
- * Claim:   no message waits behind more than WINDOW_CHUNKS chunks, however slow the peer, the disk or the network is.
- * Why:     a chunk leaves only when less than QUEUE_BYTES_MAX waits for this peer and at most WINDOW_CHUNKS - 1 chunks of the
- *          stream are not yet taken, and over time no more than snapshotBytesPerSecondMax of them on all streams together.
- *          The follower takes a chunk when it is written, so its disk is chunk of the window.
- * Rests:   a chunk holds at most the largest row beyond 256 KiB (docs/snapshot-format.md).
- * Checked: test/host/snapshot-transfer.test.ts.
+ * SAFETY: megabytes of chunks share a connection with heartbeats and appends.
+ * Claim:   no message queues behind more than `WINDOW_CHUNKS` chunks of a transfer, however slow the peer, disk or
+ *          network is.
+ * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, fewer than `WINDOW_CHUNKS`
+ *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
+ *          after writing it, so a slow disk also slows the sender.
+ * Assumes: a chunk is at most 256 KiB plus one row (docs/snapshot-format.md).
+ * Tested:  test/host/snapshot-transfer.test.ts
  */
 export class SnapshotSender {
   readonly patience = new Patience();
@@ -83,12 +86,12 @@ export class SnapshotSender {
     this.#numbers = firstNumber(options.random);
   }
 
-  /** Is there anybody who needs a snapshot? */
+  /** True while any follower needs a snapshot. */
   get isBusy(): boolean {
     return this.#transfers.size > 0;
   }
 
-  /** The log behind here is needed by followers that get a snapshot now; Infinity: there is none. */
+  /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   get keepsLogFrom(): number {
     let least = this.patience.keepsLogFrom;
     for (const { snapshot } of this.#transfers.values()) {
@@ -97,35 +100,42 @@ export class SnapshotSender {
     return least;
   }
 
-  /** The core has named a follower. */
+  /** Queues a transfer to a follower, replacing any earlier one. */
   need(to: ReplicaId): void {
     const before = this.#transfers.get(to);
     if (before !== undefined) this.#end(before);
     const fresh = { next: 0, taken: 0, reading: false, since: 0, offers: 0, snapshot: null };
     this.#transfers.set(to, { to, phase: 'queued', number: 0, ...fresh });
-    this.#o.logger.info('a replica is new, or too far behind for the log: sending it a snapshot', this.#facts(to));
+    this.#o.logger.info('sending a snapshot to a replica that is new or too far behind', this.#facts(to));
   }
 
-  /** The group has gone, and its files with it: its streams are free for others. */
+  /**
+   * Frees this replica's streams for other groups. The files are not unpinned, because they are deleted with the
+   * replica.
+   */
   stop(): void {
     for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
     this.#transfers.clear();
   }
 
-  /** The connection with that node has ended. */
+  /** Requeues the unfinished transfers to a node whose connection has ended. */
   onDisconnected(node: number): void {
     for (const transfer of this.#transfers.values()) {
       if (nodeOf(transfer.to) !== node || transfer.phase === 'held') continue;
-      this.#setPhase(transfer, 'queued'); // what it has, it says when it is offered again
+      this.#setPhase(transfer, 'queued'); // the response to the next offer says where to resume
     }
   }
 
-  /** What a follower's host says of its transfer. @param from - its node */
+  /**
+   * Handles a follower's acknowledgement or refusal.
+   * @param from - The follower's node id.
+   */
   onWant(from: number, { transfer: number, next, refused }: SnapshotWant): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
-    const any = number === 0 && phase === 'held'; // it has forgotten the transfer, and has nothing of it
+    // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
+    const any = number === 0 && phase === 'held';
     if (!any && number !== transfer.number) return;
     if (refused !== '') {
       this.#fail(transfer, refused);
@@ -142,7 +152,7 @@ export class SnapshotSender {
     else this.#send(transfer, snapshot);
   }
 
-  /** Goes on with whatever can go on. Once per turn that changes something, and at each tick. */
+  /** Starts, continues and times out transfers. Called in each turn of the replica, and thus on each tick. */
   advance(): void {
     this.patience.look(this.#o.node, this.#o.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
@@ -161,11 +171,11 @@ export class SnapshotSender {
     }
     if (snapshot === null) return;
     if (snapshot.index < this.#o.node.firstIndex - 1) {
-      this.#fail(transfer, 'the log was cut beyond it: a newer one follows, and more quickly');
+      this.#fail(transfer, 'the log was compacted past the snapshot; a newer one will be sent at a higher rate');
       return;
     }
     const late = this.#o.clock.now() - transfer.since > PATIENCE_MS;
-    if (late && transfer.offers >= OFFERS_MAX) this.#fail(transfer, 'it does not answer');
+    if (late && transfer.offers >= OFFERS_MAX) this.#fail(transfer, 'the follower does not respond');
     else if (late) this.#offer(transfer, snapshot);
     else if (phase === 'sending') this.#send(transfer, snapshot);
   }
@@ -175,7 +185,8 @@ export class SnapshotSender {
     if (clock.now() < (this.#notBefore.get(transfer.to) ?? 0)) return;
     if (!network.connected(nodeOf(transfer.to)) || this.#o.traffic.streams >= limits.snapshotStreamsMax) return;
     const latest = files.latest();
-    // One from before the members of now could take a newcomer for a stranger, or name nobody: who installs it would believe it.
+    // The snapshot must not predate the log or the current configuration. An older configuration may omit the receiver,
+    // which would then conclude that it is not a member.
     if (latest === null || latest.index < Math.max(node.firstIndex - 1, this.#o.confIndex())) {
       this.#letGo(transfer);
       this.patience.wait(transfer.to, latest?.index ?? 0, node.startOfLast(limits.trailingLogBytes));
@@ -216,7 +227,7 @@ export class SnapshotSender {
       const current = transfer.phase === 'sending' && transfer.number === number && transfer.next === chunk;
       if (!current || this.#transfers.get(to) !== transfer) return;
       if (bytes === null) {
-        this.#fail(transfer, error?.message ?? 'it cannot be read');
+        this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
       this.#o.traffic.rate.spend(bytes.length / this.patience.rateTimes(to));
@@ -232,29 +243,28 @@ export class SnapshotSender {
     });
   }
 
-  /** All of it is there: now the cores talk. */
+  /** The follower has all chunks, so the Raft core can now send its snapshot message. */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
     this.#setPhase(transfer, 'held');
     this.#o.traffic.sent += 1;
-    this.#o.logger.info('a replica has received the whole snapshot', { ...this.#facts(transfer.to), index });
+    this.#o.logger.info('a follower has received the whole snapshot', { ...this.#facts(transfer.to), index });
     if (!this.#o.node.offerSnapshot(transfer.to, { index, term }))
-      this.#fail(transfer, 'the log behind it was deleted meanwhile');
+      this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
   }
 
   #give(to: ReplicaId, sealed: Uint8Array, tail: Uint8Array[]): boolean {
     const taken = this.#o.network.send(nodeOf(to), sealed, tail);
     if (taken) this.#o.sent();
-    return taken; // what was dropped is found missing when patience ends
+    return taken; // a dropped frame is detected by the response timeout
   }
 
   #fail(transfer: Transfer, why: string): void {
     this.#end(transfer);
     this.#notBefore.set(transfer.to, this.#o.clock.now() + RETRY_MS);
-    this.#o.logger.warn('a replica refused a snapshot', { ...this.#facts(transfer.to), why });
+    this.#o.logger.warn('a snapshot transfer failed', { ...this.#facts(transfer.to), why });
     this.#o.node.snapshotFailed(transfer.to);
   }
 
-  /** For the log. */
   #facts(to: ReplicaId): Readonly<Record<string, number>> {
     return { peer: nodeOf(to), group: this.#o.group };
   }

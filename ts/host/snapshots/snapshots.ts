@@ -13,10 +13,13 @@ import { SnapshotReceiver } from './receiver.js';
 import { SnapshotSender } from './sender.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-/** After a snapshot could not be made. */
+/** The delay before a failed snapshot creation is retried. */
 const RETRY_MS = 1_000;
 
-/** An installation that ends with one of these has changed nothing; any other error has ended the storage. */
+/**
+ * An installation that fails with one of these errors has changed nothing. Any other error has failed the storage
+ * engine.
+ */
 const HARMLESS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_BAD_REQUEST',
   'ERAFT_DATA_DAMAGED',
@@ -41,15 +44,15 @@ export interface SnapshotsOptions {
   readonly traffic: SnapshotTraffic;
   readonly sent: () => void;
   readonly fail: (error: EraftError) => void;
-  /** Of the record that names the members of now. */
+  /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
-  /** What to note of the members with a snapshot whose membership is `conf`. */
+  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
   readonly noting: (conf: Uint8Array) => Uint8Array;
-  /** State machine and log are those of this snapshot now, and `conf` is noted: everything that knew others is to learn it. */
+  /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }
 
-/** For metrics: the last complete snapshot here, and what all groups have done since this process began. */
+/** Snapshot metrics: the replica's latest snapshot, and the totals of all replicas since the process started. */
 export interface SnapshotCounts {
   readonly snapshotIndex: number;
   readonly snapshotBytes: number;
@@ -62,23 +65,23 @@ export interface SnapshotCounts {
   readonly snapshotReceivedBytes: number;
 }
 
-/** Somebody who wants a snapshot of this index at least. */
+/** A pending request for a snapshot at `minIndex` or later. */
 interface Waiting {
   readonly from: number;
   readonly done: Done<SnapshotInfo>;
 }
 
-/** What a host does about snapshots of one group: has them made, sends and receives them, and installs what it received. */
+/** Creates, sends, receives and installs the snapshots of one replica. */
 export class Snapshots {
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   readonly files: SnapshotFiles;
   readonly #o: SnapshotsOptions;
   #making = false;
-  #makingFrom = Number.POSITIVE_INFINITY; // its index will not be below this
+  #makingFrom = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
   #makeNotBefore = Number.NEGATIVE_INFINITY;
   #waiting: Waiting[] = [];
-  #install: SnapshotPoint | null = null; // waits for what is being applied
+  #install: SnapshotPoint | null = null; // waits for the running apply batches to finish
   #stopped = false;
 
   constructor(options: SnapshotsOptions) {
@@ -88,12 +91,12 @@ export class Snapshots {
     this.receiver = new SnapshotReceiver(options);
   }
 
-  /** The last one that was made or received here; null: none. */
+  /** The most recently created or received snapshot, or null if there is none. */
   get latest(): SnapshotInfo | null {
     return this.files.latest();
   }
 
-  /** @param latest - null when the storage cannot be asked any more */
+  /** @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available. */
   counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
     const { traffic } = this.#o;
     return {
@@ -108,23 +111,32 @@ export class Snapshots {
     };
   }
 
-  /** The log behind here is needed by followers that get a snapshot now, or will get the one that is being made. */
+  /**
+   * The entries after this index are needed by followers that receive a snapshot, or that wait for the one being
+   * created.
+   */
   get keepsLogFrom(): number {
     return Math.min(this.#makingFrom, this.sender.keepsLogFrom);
   }
 
-  /** So often may the log exceed its limits for them. */
+  /** The factor by which the log may exceed its limits for those followers. */
   get logTimes(): number {
     return this.sender.patience.logTimes;
   }
 
-  /** Makes one that holds all that is applied now. Whoever asks while one is made that does not gets the next, all of them the same. */
+  /**
+   * Creates a snapshot that includes everything applied so far. Requests that the snapshot in progress does not satisfy
+   * share the next one.
+   */
   make(done: Done<SnapshotInfo>): void {
     this.#waiting.push({ from: this.#o.applier.applied, done });
     if (!this.#making) this.#make();
   }
 
-  /** @param from - a node. @param tail - the chunk, if it is one */
+  /**
+   * @param from - The sender's node id.
+   * @param tail - The chunk's bytes, if the frame is a chunk.
+   */
   onFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
     if ('offer' in frame) this.receiver.onOffer(from, frame.offer);
     else if ('chunk' in frame) this.receiver.onChunk(from, frame.chunk, tail);
@@ -136,21 +148,21 @@ export class Snapshots {
   }
 
   /**
-   * The core has said so in a Ready.
+   * Schedules the installation that a `Ready` has requested.
    *
-   * SAFETY: the store is replaced while runs of entries may be on their way into it.
-   * Claim:   nothing is applied between the moment in which the installation is asked for and its end.
-   * Why:     the core allows no more from here on, the applier starts no run while it is held, and the installation is
-   *          asked for when those that had been started are done.
-   * Rests:   the engine shuts apply out as well (engine/snapshots/install.rs).
-   * Checked: test/host/snapshots.test.ts.
+   * SAFETY: the store is replaced while apply batches may be in progress.
+   * Claim:   no entry is applied between the start and the end of the installation.
+   * Why:     the Raft core allows no further entries from now on, the paused applier starts no batch, and the
+   *          installation starts only after the running batches have finished.
+   * Assumes: the storage engine also blocks applies (native/core/src/engine/snapshots/install.rs).
+   * Tested:  test/host/snapshots.test.ts
    */
   install(point: SnapshotPoint): void {
     this.#o.applier.hold();
     this.#install = point;
   }
 
-  /** Goes on with whatever can go on: once per turn. */
+  /** Advances the pending installation and all transfers. Called once per turn. */
   advance(): void {
     const point = this.#install;
     if (point !== null && this.#o.applier.runs === 0) {
@@ -161,7 +173,7 @@ export class Snapshots {
     this.receiver.advance();
   }
 
-  /** No stream begins or goes on: what is under way only hears that its answers do not come. */
+  /** Stops all transfers. Their peers are not notified, and time out. */
   stop(): void {
     this.#stopped = true;
     this.sender.stop();
@@ -170,10 +182,10 @@ export class Snapshots {
   #begin(point: SnapshotPoint): void {
     const info = this.receiver.held(point);
     if (info === null) {
-      this.#notInstalled(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is gone'));
+      this.#notInstalled(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
       return;
     }
-    this.#o.logger.info('a snapshot is being installed', {
+    this.#o.logger.info('installing a snapshot', {
       group: this.#o.group,
       index: point.index,
       bytes: info.bytes,
@@ -187,7 +199,7 @@ export class Snapshots {
       }
       this.#o.traffic.installed += 1;
       this.receiver.onInstalled(true);
-      this.#o.logger.info('a snapshot has been installed', { group: this.#o.group, index: point.index });
+      this.#o.logger.info('installed a snapshot', { group: this.#o.group, index: point.index });
       this.#o.onInstalled(info, conf);
     });
   }
@@ -197,7 +209,7 @@ export class Snapshots {
       this.#o.fail(error);
       return;
     }
-    this.#o.logger.warn('a snapshot could not be installed; the data is unchanged', { index: point.index, error });
+    this.#o.logger.warn('cannot install a snapshot; the data is unchanged', { index: point.index, error });
     this.receiver.onInstalled(false);
     this.#o.applier.release();
     this.#o.node.onInstallFailed(point.index);
@@ -217,10 +229,10 @@ export class Snapshots {
       const { clock, logger } = this.#o;
       if (info === null) {
         this.#makeNotBefore = clock.now() + RETRY_MS;
-        logger.warn('a snapshot could not be made', { error });
+        logger.warn('cannot create a snapshot', { error });
       } else {
         this.#o.traffic.made += 1;
-        logger.info('a snapshot was made', { index: info.index, bytes: info.bytes });
+        logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
       }
       const answered = this.#waiting.filter((waiting) => waiting.from <= from);
       this.#waiting = this.#waiting.filter((waiting) => waiting.from > from);

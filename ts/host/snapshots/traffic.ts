@@ -2,11 +2,11 @@ import { ByteRate } from './byte-rate.js';
 
 const BURST_MS = 100;
 
-/** What the snapshots of all groups take of this node, and of its links. */
+/** The snapshot counters and the rate limit that all replicas of a node share. */
 export class SnapshotTraffic {
-  /** Those that are being sent. */
+  /** The number of snapshots that are being sent now. */
   streams = 0;
-  /** Since this process began. */
+  /** This counter and the following ones are totals since the process started. */
   made = 0;
   sent = 0;
   installed = 0;
