@@ -3,7 +3,11 @@ import { decodeError } from '../proto/control-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import type { Requester } from './requester.js';
 
-/** The answer to a request of this node itself. @param decode - its body is valid during the call */
+/**
+ * Sends a request on behalf of this node, and resolves with the decoded response. Leader hints are ignored.
+ *
+ * @param decode - Decodes the response body, which is valid only during the call.
+ */
 export function answerTo<T>(ask: (from: Requester) => void, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
   return new Promise((resolve, reject) => {
     const reply = (answer: Uint8Array): void => {
@@ -18,7 +22,7 @@ export function answerTo<T>(ask: (from: Requester) => void, kind: number, decode
   });
 }
 
-/** What a request is answered with when handling it throws. */
+/** Converts an exception from a request handler into the error that is sent to the client. */
 export function asEraftError(error: unknown): EraftError {
   if (EraftError.is(error)) return error;
   const text = error instanceof Error ? error.message : String(error);

@@ -10,27 +10,27 @@ import type { Pending } from './pending.js';
 import type { Requester } from './requester.js';
 import type { Counters } from './status/metrics.js';
 
-/** What the parts of the service share. */
+/** The dependencies that the components of the service share. */
 export interface KvContext {
   readonly host: Host<Pending>;
   readonly log: LogStore;
   readonly machine: StateMachine;
   readonly network: Network;
-  /** Of the network. */
+  /** The TLS configuration of the peer network. */
   readonly tls?: Tls | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: ReplicaLimits;
   readonly counters: Counters;
-  /** Gives a frame to this node, as a client does. */
+  /** Submits a request frame to this node, as a client would. */
   ask(frame: Uint8Array, from: Requester): void;
-  /** Routes a request anew that has waited here. */
+  /** Routes a request again after it has waited on this node. */
   again(frame: Uint8Array, pending: Pending): void;
-  /** Does this node know who leads the group? */
+  /** Returns whether this node knows the group's leader. */
   isLed(group: number): boolean;
-  /** Answers with an error, and counts it. */
+  /** Responds with an error, and counts it in the metrics. */
   reject(pending: Pending, error: EraftError): void;
-  /** Answers that this is the wrong place: not applied, and where the right one is. */
+  /** Responds with ERAFT_NOT_LEADER (not applied), including a leader hint if the leader is known. */
   notLeader(pending: Pending): void;
 }

@@ -8,38 +8,38 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
 import { KIND_NAMES, kindOf } from './founders.js';
 
-/** Who wants to belong to a cluster. */
+/** A node's request to join a cluster. */
 export interface Newcomer extends BuildInfo {
-  /** Of its data folder, 16 hex digits. */
+  /** The directory id, as 16 hex digits. */
   readonly uid: string;
-  /** Where the others are to reach it, host:port. */
+  /** The node's peer address, as `host:port`. */
   readonly address: string;
-  /** The id that its certificate names. */
+  /** The node id in its certificate, if it has one. */
   readonly id?: number;
-  /** It was told its id before. */
+  /** True if the cluster has already assigned a node id in an earlier attempt. */
   readonly again?: boolean;
   readonly kind?: ClusterKind;
 }
 
-/** What the cluster says to it. */
+/** The cluster's response to a join request. */
 export interface Joined {
   readonly id: ReplicaId;
   readonly founders: string;
   readonly conf: GroupConf;
-  /** Of the record that names the newcomer. */
+  /** The index of the log entry that adds the node. */
   readonly index: number;
 }
 
-/** A data folder, and how its replica came to its cluster. */
+/** Describes a data directory, and how its node becomes a member of a cluster. */
 export interface Folder {
   readonly id: ReplicaId;
   readonly founders: string;
   readonly mustExist: boolean | undefined;
-  /** Asks a running cluster to take it in; undefined: it is one of the first members. */
+  /** Sends a join request to a running cluster. Undefined if the node belongs to the initial cluster. */
   readonly join: ((newcomer: Newcomer) => Promise<Joined>) | undefined;
-  /** Where the others are to reach it; '': its options do not say. */
+  /** The node's peer address. Empty if none is configured. */
   readonly address: string;
-  /** How many other replicas its options name. */
+  /** The number of other nodes in the configured peer list. */
   readonly peers: number;
   readonly random: Random;
   readonly build: Build;
@@ -48,15 +48,15 @@ export interface Folder {
 
 interface Opened {
   readonly storage: Storage;
-  /** What the cluster has just said; undefined: the folder knows it, or this is one of the first members. */
+  /** The response to the join request. Undefined if the node joined earlier, or belongs to the initial cluster. */
   readonly joined: Joined | undefined;
 }
 
 /**
- * Opens a data folder; one that belongs to no cluster yet joins first.
+ * Opens a data directory. If `join` is set and the directory does not belong to a cluster yet, the node joins first.
  *
- * @throws EraftError (rejects) ERAFT_VERSION: this version cannot run in the feature level of the folder, or of the cluster; what
- *   `open` and `join` throw
+ * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level of the directory or the
+ *   cluster. Errors from `open` and `join` are passed on.
  */
 export async function openFolder(folder: Folder): Promise<Opened> {
   const opened = await openOrJoin(folder);
@@ -67,7 +67,7 @@ export async function openFolder(folder: Folder): Promise<Opened> {
 }
 
 function objectionTo(storage: Storage, { build, join, peers, address }: Folder): EraftError | null {
-  const groups = storage.groups(); // once: of a thousand groups it takes a while to tell
+  const groups = storage.groups(); // read only once, because this is slow with many groups
   const tooOld = whyNotHere(groups, infoOf(build));
   if (tooOld !== '') return new EraftError('ERAFT_VERSION', tooOld);
   const { replica } = storage.identity;
@@ -77,8 +77,8 @@ function objectionTo(storage: Storage, { build, join, peers, address }: Folder):
   const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== replica);
   if (voters.length > 0 && peers === 0 && address === '') {
     const own = conf?.members.get(replica)?.address || 'host:port';
-    const why = `it belongs to a cluster with replicas ${voters.join(', ')}, which have to reach it`;
-    return new EraftError('ERAFT_CONFIG', `cannot open this data folder: ${why}. Add --peer-listen ${own} (listen)`);
+    const why = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
+    return new EraftError('ERAFT_CONFIG', `cannot open the data directory: ${why}. Add --peer-listen ${own} (option: listen)`);
   }
   const isAlone = conf === null ? join === undefined && peers === 0 : voters.length === 0;
   const damaged = groups.find((any) => any.damaged !== undefined)?.damaged;
@@ -86,16 +86,19 @@ function objectionTo(storage: Storage, { build, join, peers, address }: Folder):
   const learners = conf === null ? [] : confStateOf(conf).learners;
   const [why, advice] =
     learners.length === 0
-      ? ['there is no other replica that has what is missing', 'Restore a backup, or go on with what is left']
+      ? ['no other node has the missing entries', 'Restore a backup, or continue with the remaining data']
       : [
-          'no other replica votes, so that none can give back what is missing',
-          `Replica ${learners.join(', ')} holds a copy: go on with that folder (eraft recover), or with what is left here`,
+          'there is no other voter that could repair it',
+          `Node ${learners.join(', ')} has a copy: continue with its data directory (eraft recover), or with the data that remains here`,
         ];
-  const what = `the log of replica ${replica} is damaged: ${damaged.description}, and ${why}`;
+  const what = `the log of node ${replica} is corrupt: ${damaged.description}, and ${why}`;
   return new EraftError('ERAFT_DATA_DAMAGED', `${what}. ${advice} (eraft recover --force)`);
 }
 
-/** The log may have a higher level than what is committed: this replica may have acknowledged it. */
+/**
+ * Returns why this build cannot run at the directory's feature level, or an empty string if it can. Uncommitted
+ * configurations in the log count too, because this node may have acknowledged them.
+ */
 function whyNotHere(groups: readonly GroupRecovery[], build: BuildInfo): string {
   const confs = groups.flatMap(({ conf, confRecords }) => {
     const recorded = confRecords.map((record) => record.conf);
@@ -128,33 +131,41 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
   }
 }
 
-/** Once members have changed, folders know who they are: options may name the members of now, or none. @param mismatch - of other options */
+/**
+ * Handles an identity mismatch on open. After a membership change the identity in the directory is authoritative, so
+ * the options may list the current members, or none.
+ *
+ * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
+ */
 async function openMember(folder: Omit<Folder, 'join'>, mismatch: unknown): Promise<Storage> {
   if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
   const { id, peers } = folder;
   const storage = await openAsItIs(folder);
   const { replica } = storage.identity;
-  const isMeant = id === replica || (id === 1 && peers === 0); // nobody has to say who a replica alone is
+  const isMeant = id === replica || (id === 1 && peers === 0); // without peers, the id may be left at its default of 1
   if (isMeant && storage.groups().some(({ conf }) => hasChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
 }
 
-/** Whichever replica of whichever cluster the folder holds, if that is of the right kind. */
+/** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
 async function openAsItIs({ open, founders }: Omit<Folder, 'join'>): Promise<Storage> {
   const storage = await open({ replica: 0, founders: '', mustExist: true });
   const [found, wanted] = [kindOf(storage.identity.founders), kindOf(founders)];
   if (found === wanted) return storage;
   await storage.close();
   const why = `it belongs to ${KIND_NAMES[found]}, not to ${KIND_NAMES[wanted]}`;
-  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open this data folder: ${why}. Use another folder`);
+  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open the data directory: ${why}. Use another directory`);
 }
 
 function hasChanged(conf: Uint8Array | undefined): boolean {
   return conf !== undefined && decodeGroupConf(conf).nextId !== 0;
 }
 
-/** A replica that was stopped before it had noted what the cluster said asks once more: it says the same again. */
+/**
+ * Repeats the join request if the node stopped before it had persisted the response. The cluster sends the same
+ * response again.
+ */
 async function joinedAgain(
   storage: Storage,
   join: NonNullable<Folder['join']>,
@@ -164,16 +175,16 @@ async function joinedAgain(
   const confs = storage.groups().flatMap(({ conf }) => conf ?? []);
   if (confs.some(hasChanged)) return undefined;
   if (confs.length > 0) {
-    const why = 'this data folder holds a store that has never joined another one';
+    const why = 'the data directory holds a store that has never joined a cluster';
     throw new EraftError(
       'ERAFT_DATA_MISMATCH',
-      `${why}: to join, use an empty folder; to go on with it, leave out --join`,
+      `${why}. To join, use an empty directory. To keep using this store, omit --join`,
     );
   }
   const joined = await join({ uid, ...newcomer, again: true }).catch((error: unknown) => {
     if (!EraftError.is(error) || error.code !== 'ERAFT_REPLICA_UNKNOWN') throw error;
   });
   if (joined?.id === replica) return joined;
-  const why = `the cluster does not know replica ${replica}, to which this folder belongs`;
-  throw new EraftError('ERAFT_DATA_MISMATCH', `${why}: delete the folder, and start again with --join`);
+  const why = `the data directory belongs to node ${replica}, which is not a member of the cluster`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `${why}. Delete the directory, and start again with --join`);
 }

@@ -5,16 +5,21 @@ import type { Pending } from './pending.js';
 import type { KvService } from './service.js';
 
 const LOOK_MS = 5;
-/** One to hand over, or to give it up; one for whatever waited meanwhile to be answered by the next leader. */
+/**
+ * One election timeout for the transfer to finish or abort, and one for the new leader to respond to the requests that
+ * were queued.
+ */
 const PATIENCE_ELECTIONS = 2;
 
 /**
- * Before a replica stops: another one leads, if this one does, and whoever asked this one meanwhile has the next leader's answer. The time that
- * keys have lived is written first, or it would be given back to them.
+ * Prepares a node to stop. Transfers its leaderships, and waits until the new leaders have responded to the requests
+ * that arrived during the transfer. Log time is written first, because otherwise keys would regain the TTL that elapsed
+ * since the last entry.
  *
- * Costs some round trips, and two election timeouts at most. At once when it does not lead, or when nobody could.
+ * Takes a few round trips, and at most two election timeouts. Returns immediately if there is nothing to write and no
+ * leadership can be transferred.
  *
- * @returns whether it has led, and leads no more
+ * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
 export function leave(host: Host<Pending>, service: KvService, clock: Clock): Promise<boolean> {
   const untold = new Set(host.failure === null ? service.timedGroups : []);
@@ -25,7 +30,7 @@ export function leave(host: Host<Pending>, service: KvService, clock: Clock): Pr
   const until = clock.now() + PATIENCE_ELECTIONS * host.electionTimeoutMs;
   const isBusy = (): boolean => {
     if (untold.size > 0 || leaving.some(({ successor }) => successor !== 0)) return true;
-    const gone = leaving.filter(({ role }) => role !== 'leader'); // nobody has taken over the others
+    const gone = leaving.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
     const { framesWaitingForLeader, forwardsPending, proposalsInFlight, loanStepsInFlight } = service.gauges;
     const asked = framesWaitingForLeader + forwardsPending + proposalsInFlight + loanStepsInFlight;
     return gone.some(({ leader }) => leader === 0) || (gone.length > 0 && asked > 0);

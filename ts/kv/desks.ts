@@ -33,7 +33,7 @@ import type { KvServiceOptions } from './service-options.js';
 import { Splitter } from './splitting/splitter.js';
 import { StatusBoard } from './status/board.js';
 
-/** The parts of the service: puts them together, and tells each what the host has to say. */
+/** The internals of the service. Creates its components, and dispatches events from `MultiRaft` to them. */
 export class Desks implements HostService<Pending> {
   readonly snapshots: SnapshotDesk;
   readonly peeks: Peeks;
@@ -63,7 +63,8 @@ export class Desks implements HostService<Pending> {
     this.#host = options.host;
     this.#context = {
       ...options,
-      // A timer may meet a storage that has failed before the host has heard of it.
+      // A timer callback may hit a storage failure before `MultiRaft` has noticed it, so exceptions in timers fail the
+      // node.
       clock: guarded(options.clock, (error) => this.#host.fail(error)),
       ask: (frame, from) => this.router.take(frame, from, true),
       again: (frame, pending) => this.router.again(frame, pending),
@@ -79,7 +80,7 @@ export class Desks implements HostService<Pending> {
     this.#deadlines = new Deadlines(options.clock.now());
     const askPeer: Router['askPeer'] = (frame, from, to, deadlineMs) =>
       this.router.askPeer(frame, from, to, deadlineMs);
-    // Each replica of an engine needs the whole journal.
+    // A replicated state machine is never split, because each of its nodes needs the whole journal.
     this.#splitter = new Splitter(this.#context, kindOf(options.founders) === 'engine' ? new Map() : this.shards.all);
     const ofShards = () => ({ unsplit: this.#splitter.unsplit, stuckLoans: this.shards.stuckLoans });
     this.board = new StatusBoard(options, ofShards, askPeer);
@@ -200,21 +201,23 @@ export class Desks implements HostService<Pending> {
     this.#options.onFailed(error);
   }
 
-  /** Answers everything that is pending with `error`, and what comes from now on. */
+  /** Fails all pending and future requests with the error that `makeError` returns. */
   close(error: (inDoubt: boolean) => EraftError): void {
     if (this.#closed) return;
     this.#closed = true;
     this.router.close(error);
     this.#cuts.close(error(false));
     this.board.onDown();
-    for (const shard of this.shards.all.values()) shard.failAll(error); // it knows which writes have reached no log
+    // first, because a shard knows which writes were never proposed
+    for (const shard of this.shards.all.values()) shard.failAll(error);
     this.#deadlines.failAll(error);
     const { code, message } = error(false);
     this.#host.tags.abandon(ERRORS[code].wire, message);
   }
 
   #reject(pending: Pending, error: EraftError): void {
-    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.reject(error.code); // that one merely waits
+    // a lock conflict is retried, so it is not counted as a rejection
+    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.reject(error.code);
     pending.fail(error);
   }
 }

@@ -5,39 +5,48 @@ import { FRAME, frameOf } from '../proto/frame.js';
 import type { KvContext } from './context.js';
 import type { Pending } from './pending.js';
 
-/** While any key has a time to live, the log tells the time so often: no more than that is lost with a leader. */
+/**
+ * While any key has a TTL, log time is written at least this often. This bounds the time that is lost when a leader
+ * fails.
+ */
 const TIME_EVERY_MS = 10_000;
-/** From the end of one round to the next; and after one that has failed, as with a full disk. */
+/** The delay between two expiry passes. */
 const PAUSE_MS = 10;
+/** The delay after a pass that failed, for example because the disk is full. */
 const AFTER_FAILURE_MS = 1_000;
-/** Reads wait no longer for the time to be written. */
+/** The longest time that reads wait for log time to be written. */
 const HOLD_MS_MAX = 100;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** A write that changes nothing, and whose record tells the time. */
+/** Returns a write that changes no key. Its log entry only advances log time. */
 export function timeFrame(group: number): Uint8Array {
   return loneCommandFrame(group, COMMAND.expire, '');
 }
 
 /**
- * What the leader of a group does for keys with a time to live. They expire by log time, so that has to go on while nobody writes.
+ * Expires keys with a TTL, on a group's leader. Keys expire by log time, so the leader must advance it even when there
+ * are no writes.
  *
- * When a key falls due, a round begins: the time is written, which ends all such keys at once. Then they are looked for on a read thread
- * and deleted, some hundred in a record and one record at a time. After each it rests as long as that took, so that others get their turn.
+ * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
+ * then finds those keys on a read thread and deletes them, a few hundred per entry and one entry at a time. After each
+ * entry it pauses briefly, so that other work can run.
  */
 export class Expiry {
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
-  /** Log times: of the first key to expire, for which the timer is set, and up to which the round under way deletes. */
+  /** The log time at which the next key expires. */
   #dueAt = NEVER;
+  /** The log time for which the timer is set. */
   #timerAt = NEVER;
+  /** The log time up to which the current pass deletes keys. Null if no pass is running. */
   #roundAt: number | null = null;
   #timer: Timer | null = null;
-  /** Applied indexes: as of `#dueAt`, and at which the round goes on. */
+  /** The applied index at which `#nextExpiryAt` was read. */
   #seen = 0;
+  /** The applied index at which the current pass continues. */
   #awaited = NEVER;
-  /** On the host's clock. */
+  /** This and the following times are on the node's clock, not in log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #holdUntil = Number.NEGATIVE_INFINITY;
   #proposedAt = 0;
@@ -47,7 +56,7 @@ export class Expiry {
     this.#group = group;
   }
 
-  /** In each turn of the group. */
+  /** Called in each turn of the replica. */
   onApplied(): void {
     const { applier, id, isCurrent } = this.#group;
     const { applied, target } = applier;
@@ -58,21 +67,25 @@ export class Expiry {
     if (this.#dueAt !== NEVER) this.#plan();
   }
 
-  /** Should linearizable reads wait a moment, lest they see a key whose time has just come? The group is woken when that is over. */
+  /**
+   * Returns whether linearizable reads must wait briefly, so that they do not see a key that has just become due. The
+   * replica is woken when the wait ends.
+   */
   holdsReads(): boolean {
     if (this.#dueAt === NEVER) return false;
     if (this.#roundAt === null && this.#dueAt <= this.#group.logTime.now) this.#plan();
     const now = this.#context.clock.now();
-    if (this.#group.isOnHold && this.#dueAt <= this.#group.logTime.now) this.#holdUntil = now + HOLD_MS_MAX; // by a cut, which ends
+    // a write barrier delays the log time write, but only briefly
+    if (this.#group.isOnHold && this.#dueAt <= this.#group.logTime.now) this.#holdUntil = now + HOLD_MS_MAX;
     return now < this.#holdUntil;
   }
 
-  /** Would time be lost if this leader went now? */
+  /** True if this replica leads and has keys with a TTL, so that a leader change would lose elapsed time. */
   get isCounting(): boolean {
     return this.#dueAt !== NEVER && this.#group.isCurrent;
   }
 
-  /** Writes the time: the next leader counts on from the last record. */
+  /** Writes log time, because the next leader continues from the time in the last entry. */
   keepTime(): void {
     if (this.isCounting) this.#context.ask(timeFrame(this.#group.id), { alive: true, reply: () => undefined });
   }
@@ -82,7 +95,7 @@ export class Expiry {
     this.#timerAt = NEVER;
   }
 
-  /** Begins a round, or sets the timer for it. */
+  /** Starts a pass if one is due, and otherwise sets the timer for it. */
   #plan(): void {
     const { isCurrent, isStopped, logTime } = this.#group;
     if (!isCurrent || isStopped || this.#dueAt === NEVER) return;

@@ -2,13 +2,16 @@ import { createHash } from 'node:crypto';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 
-/** The first half of the founders of an engine. So every folder, and every hello, tells its kind. */
+/**
+ * The first half of a replicated state machine's bootstrap id. It lets a node derive the cluster kind from any data
+ * directory or peer handshake.
+ */
 const ENGINE = Buffer.from('machine:').toString('hex');
 
-/** For messages. */
+/** Descriptions of the cluster kinds, for error messages. */
 export const KIND_NAMES: Readonly<Record<ClusterKind, string>> = {
   store: 'a key-value store (Store.open, eraft serve)',
-  engine: "a program's own state machine (Replica.open)",
+  engine: 'a custom state machine (ReplicatedStateMachine.open)',
 };
 
 export function kindOf(founders: string): ClusterKind {
@@ -16,8 +19,11 @@ export function kindOf(founders: string): ClusterKind {
 }
 
 /**
- * Who may begin a cluster together: 32 hex digits of a hash of its name and its first members' ids. Not of their addresses:
- * those may change, and a replica that finds itself among strangers with the same ids is told by its uid.
+ * Returns the bootstrap id: 32 hex digits of a hash of the cluster name and the node ids of the initial cluster. Only
+ * nodes with the same bootstrap id can form a cluster.
+ *
+ * Addresses are not hashed, because they may change. A node that meets a foreign cluster with the same node ids is
+ * detected by its directory id.
  */
 export function foundersOf(name: string, ids: readonly ReplicaId[], kind: ClusterKind = 'store'): string {
   const members = [...ids].sort((a, b) => a - b).join(',');

@@ -3,17 +3,25 @@ import { decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { GroupPlace } from '../storage/index.js';
 
-/** Has a shard with this place all keys that a request is about? */
+/** Returns whether a shard with this descriptor contains all keys of a request. */
 export type KeysAsked = (place: GroupPlace) => boolean;
 
-/** Those of a ReadBatch, which must stay as it is. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the coverage check for a ReadBatch. `body` must not change while the check is in use.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
 export function keysOfRead(body: Uint8Array): KeysAsked {
   const keys = decodeReadKeys(body);
   return ({ start, end, system }) =>
     !system && keys.every((key) => compareBytes(start, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0));
 }
 
-/** Those of a ScanRequest, which must stay as it is. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns the coverage check for a ScanRequest. `body` must not change while the check is in use.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
 export function keysOfScan(body: Uint8Array): KeysAsked {
   const { first, end: last } = decodeScanRequest(body);
   return ({ start, end, system }) =>

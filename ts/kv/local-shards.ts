@@ -7,17 +7,18 @@ import { Results } from './results.js';
 import { Shard, type ShardsShared } from './shard.js';
 import type { Gauges } from './status/metrics.js';
 
-/** The shards that have a replica on this node: what they share, and which of them have something to do. */
+/**
+ * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work.
+ */
 export class LocalShards {
-  /** By group. */
   readonly all = new Map<number, Shard>();
   readonly first: Shard;
   readonly shared: ShardsShared;
   readonly #context: KvContext;
   readonly #serving: ReadServing;
-  /** Those that have something to do in this turn. */
+  /** The read queues that have work to do in this turn. */
   readonly #reading = new Set<Reads>();
-  /** Those for whose leader somebody waits. */
+  /** The shards that have requests waiting for a leader. */
   readonly #leaderless = new Set<Shard>();
 
   constructor(context: KvContext) {
@@ -51,7 +52,7 @@ export class LocalShards {
     };
   }
 
-  /** For the status: of many, the first ones. */
+  /** The shards whose keys are blocked by an unresolved transaction, for the status. At most 32 are listed. */
   get stuckLoans(): { shard: number; home: number }[] {
     return [...this.all]
       .flatMap(([shard, { loans }]) => loans.awaitedHomes.map((home) => ({ shard, home })))
@@ -70,7 +71,7 @@ export class LocalShards {
     shard?.leave();
   }
 
-  /** A requester that was not ready may be now. */
+  /** Resumes the reads that were paused by backpressure. */
   resume(): void {
     this.#serving.resume();
   }
@@ -80,7 +81,7 @@ export class LocalShards {
     for (const reads of this.#reading) reads.ask();
   }
 
-  /** Answers writes and reads. True: something was handed to the storage. */
+  /** Responds to the writes and reads that are ready. Returns whether an apply was requested. */
   afterApply(): boolean {
     this.shared.results.drain(this.#context.host.progress.resultsBytes);
     let more = false;
@@ -92,7 +93,7 @@ export class LocalShards {
     return more;
   }
 
-  /** @param release - passes on what waits for the leader of this shard, if there is one now */
+  /** @param releaseWaiting - Routes the shard's waiting requests if it now has a leader. */
   tick(release: (shard: Shard) => void): void {
     for (const reads of this.#reading) reads.sweep();
     for (const shard of this.#leaderless) {

@@ -1,4 +1,4 @@
-// A scan that is made for its revision alone: how far is a shard?
+// A revision probe is a minimal scan that is sent only to learn a shard's current revision.
 import { FRAME, writeFrameHeader } from '../proto/frame.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
 import type { GroupPlace } from '../storage/index.js';
@@ -7,10 +7,10 @@ const LEAST_PAGE = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, sna
 
 export type LookMode = Pick<ScanRequest, 'linearizable' | 'minRevision'>;
 
-/** At the leader, confirmed by a round. */
+/** Reads the revision on the leader, after a ReadIndex round. */
 export const NEWEST: LookMode = { linearizable: true, minRevision: 0 };
 
-/** The whole frame. It is refused unless the group still has all keys of `place`. */
+/** Returns the request frame of a probe. The probe is rejected unless the group still has all keys of `range`. */
 export function lookFrame(
   group: number,
   place: Pick<GroupPlace, 'start' | 'end'>,

@@ -3,7 +3,7 @@ import { encodeError } from '../proto/control-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { Reader, Requester } from './requester.js';
 
-/** Frames and bytes that are held for somebody, against their limits. */
+/** Counts the frames and bytes of a class of pending requests, against limits on both. */
 export class Gauge {
   readonly framesMax: number;
   readonly bytesMax: number;
@@ -20,27 +20,38 @@ export class Gauge {
   }
 }
 
-/** Whether a frame may have reached a log by now: what decides between two honest answers. */
+/**
+ * `held` if the request has not left this node's queues. `in-doubt` if it may have reached a log, so that a failure has
+ * an unknown outcome.
+ */
 export type Fate = 'held' | 'in-doubt';
 
-/** One request that has not been answered. It is answered exactly once, or not at all when the asker has gone. */
+/** A request that awaits its response. It receives exactly one response, or none if the requester has disconnected. */
 export class Pending {
   readonly kind: number;
   readonly group: number;
   readonly request: number;
-  /** On the host's clock; ms. */
+  /** In milliseconds, on the node's clock. */
   readonly deadline: number;
   readonly from: Requester;
   fate: Fate = 'held';
-  /** Sent to this node as the leader, by somebody who knows other ways: it is refused rather than passed on. */
+  /**
+   * True if a peer or a directly connected client sent the request to this node as the leader. If this node is not the
+   * leader, it rejects the request instead of forwarding it.
+   */
   isForeign = false;
-  /** What it waits for, if that is not the leader: told when it is late. A function is asked then. */
+  /**
+   * The error message to use if the request times out. A function is evaluated at that time. Null selects a default
+   * message.
+   */
   waitsFor: string | (() => string) | null = null;
-  /** Sees every answer first, also one that comes too late to be heard. */
+  /** Observes each response before it is sent, including a late response that is not delivered. */
   onReply: ((frame: Uint8Array, heard: boolean) => void) | null = null;
-  /** Is asked about the next answer, once. True: that is none, and the request goes on. */
+  /**
+   * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
+   */
   divert: ((frame: Uint8Array) => boolean) | null = null;
-  /** A step of a loan: others wait for it. */
+  /** True for a step of two-phase commit. Other requests wait for such steps, so they have their own budget. */
   isOfLoan = false;
   #answered = false;
   #gauge: Gauge | null = null;
@@ -55,8 +66,10 @@ export class Pending {
   }
 
   /**
-   * Has it been answered, or has the asker gone? Then whoever holds it lets go, and it counts in no gauge any more: an
-   * asker that goes is not told to us, so this is where it is found out, at its deadline at the latest.
+   * Returns true if the request already has a response or its requester has disconnected. In that case it also releases
+   * the request's budget, and the caller should drop the request.
+   *
+   * There is no disconnect event, so disconnects are detected here, at the latest when the deadline passes.
    */
   abandoned(): boolean {
     if (!this.#answered && this.from.alive) return false;
@@ -72,20 +85,20 @@ export class Pending {
     return this.kind === FRAME.write;
   }
 
-  /** It waits for as long as nothing happens, so it must take no place that others need. */
+  /** A watch can wait indefinitely, so it must not use up capacity that other requests need. */
   get isWatch(): boolean {
     return this.kind === FRAME.watch;
   }
 
-  /** Members or shards are to be other ones. */
+  /** True for a request that changes membership, placement or users. */
   isChange = false;
 
-  /** May what it asks for happen, whatever it is answered? */
+  /** True if the request may take effect even though it fails with an error. */
   get isInDoubt(): boolean {
     return this.fate === 'in-doubt' && (this.isWrite || this.isChange);
   }
 
-  /** Counts it in `gauge`, and no longer in the one before, until it is answered. */
+  /** Counts the request in `budget` until it has a response. Releases any previous budget. */
   charge(gauge: Gauge, bytes: number): void {
     this.discharge();
     this.#gauge = gauge;
@@ -94,7 +107,7 @@ export class Pending {
     gauge.bytes += bytes;
   }
 
-  /** Counts it in `gauge` instead. False: that is full, and nothing has changed. */
+  /** Moves the request's charge to `budget`. Returns false and changes nothing if that budget is full. */
   moveTo(gauge: Gauge): boolean {
     if (this.#gauge === null || this.#gauge === gauge) return true;
     if (!gauge.admits(this.#bytes)) return false;
@@ -102,7 +115,7 @@ export class Pending {
     return true;
   }
 
-  /** A whole frame, valid during the call. */
+  /** Sends the response. `frame` is a whole frame, valid only during the call. */
   reply(frame: Uint8Array): void {
     const { divert } = this;
     this.divert = null;
@@ -120,10 +133,10 @@ export class Pending {
   }
 
   /**
-   * Its deadline has passed.
+   * Fails the request because its deadline has passed.
    *
-   * @param noLeader - why there is no leader, if there is none
-   * @returns the code that it was answered with; null: it had been answered
+   * @param noLeaderReason - Explains why the group has no leader, if that is the case.
+   * @returns The error code, or null if the request already had a response.
    */
   expire(noLeader?: string): ErrorCode | null {
     if (this.#answered) return null;
@@ -138,7 +151,6 @@ export class Pending {
     return this.fate === 'in-doubt' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
 
-  /** Nobody here holds anything for it any more. */
   discharge(): void {
     if (this.#gauge === null) return;
     this.#gauge.frames--;
@@ -148,21 +160,24 @@ export class Pending {
 }
 
 const LATE = {
-  ERAFT_TIMEOUT: 'the write was not confirmed in time: it may have happened',
-  ERAFT_READ_TIMEOUT: 'the leader did not answer',
-  ERAFT_UNAVAILABLE: 'the write could not be handed to the leader in time',
+  ERAFT_TIMEOUT: 'the write timed out before it was confirmed. It may have been applied',
+  ERAFT_READ_TIMEOUT: 'the leader did not respond in time',
+  ERAFT_UNAVAILABLE: 'the write timed out before it reached the leader',
 } as const;
 
 const SLOT_MS = 32;
 const SLOTS = 256;
 
 /**
- * Everything that is pending, wherever it waits, in one timer wheel by deadline: putting one in costs a push, and nothing when it is
- * answered in time.
+ * A timer wheel with the deadlines of all pending requests. Adding a request costs one array push, and a request that
+ * completes in time needs no removal.
  */
 export class Deadlines {
   readonly #slots: Pending[][] = Array.from({ length: SLOTS }, () => []);
-  /** Since the last tick. Most are answered by the next one: in the wheel they would outlive their use by seconds. */
+  /**
+   * The requests added since the last tick. Most complete before the next tick, and the wheel would keep them in memory
+   * for seconds.
+   */
   #young: Pending[] = [];
   #slot: number;
 
@@ -175,19 +190,19 @@ export class Deadlines {
   }
 
   #place(pending: Pending): void {
-    // In the slot behind the deadline's own, so that a slot's deadlines have all passed when it is looked at.
+    // Use the slot after the deadline's slot, so that all deadlines in a slot have passed when it is processed.
     const slot = Math.floor(pending.deadline / SLOT_MS) + 1;
     const near = Math.min(Math.max(slot, this.#slot + 1), this.#slot + SLOTS - 1);
     this.#slots[near % SLOTS]?.push(pending);
   }
 
-  /** Answers all that is still open. */
+  /** Fails all requests that are still pending. */
   failAll(error: (inDoubt: boolean) => EraftError): void {
     const all = [...this.#slots, this.#young].flatMap((slot) => slot.splice(0));
     for (const pending of all) pending.fail(error(pending.isInDoubt));
   }
 
-  /** Calls `late` with whatever is still open and past its deadline. */
+  /** Calls `onExpired` for each pending request whose deadline has passed. */
   advance(now: number, late: (pending: Pending) => void): void {
     for (const pending of this.#young) if (!pending.abandoned()) this.#place(pending);
     this.#young = [];

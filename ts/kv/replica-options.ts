@@ -1,4 +1,4 @@
-// What a replica is told when it is opened, and what follows from that.
+// The options of a node, their validation, and the settings derived from them.
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
@@ -32,11 +32,11 @@ import type { UserOptions } from './access/user-desk.js';
 import type { Folder, Joined, Newcomer } from './data-folder.js';
 import { foundersOf } from './founders.js';
 
-/** What a replica lives in. Each part can be another one, for tests in virtual time. */
+/** The node's external dependencies. Tests replace them to run in virtual time. */
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
-  /** The time by which tokens expire. */
+  /** The wall clock that decides token expiry. */
   readonly unixMs: () => number;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
@@ -44,59 +44,64 @@ export interface Environment {
 }
 
 export interface ReplicaOptions {
-  /** The data folder. One replica has it open at a time. */
+  /** The data directory. Only one node can have it open at a time. */
   readonly dir: string;
-  /** Refuse a folder that holds no store, instead of beginning one there. Default false. */
+  /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
   readonly mustExist?: boolean | undefined;
-  /** 1 to 2^32 - 1. Default 1 for a store alone. */
+  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store. */
   readonly id?: ReplicaId | undefined;
-  /** Peer addresses, `host:port`, of every replica of the cluster, this one included. Empty: a store alone. */
+  /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
   readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
   /**
-   * Asks a running cluster to take this replica in: called as long as the folder does not say that one has. Instead of `id` and `peers`;
-   * `peerListen` is needed.
+   * Sends a join request to a running cluster. Called only if the data directory does not record a completed join.
+   * Replaces `id` and `peers`, and requires `peerListen`.
    */
   readonly join?: ((newcomer: Newcomer, tls?: Tls) => Promise<Joined>) | undefined;
-  /** Tells clusters with the same ids apart; default 'eraft'. Must never change. */
+  /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
   readonly clusterName?: string | undefined;
-  /** Folders and replicas of another kind are refused. Default 'store'. */
+  /** The kind of cluster. Data directories and peers of another kind are rejected. Default: 'store'. */
   readonly kind?: ClusterKind | undefined;
-  /** Where to listen for peers; default `peers[id]`. */
+  /** The address on which to listen for peers. Default: `peers[id]`. */
   readonly peerListen?: string | undefined;
-  /** What it shows to peers, and whom it believes. */
+  /** The certificate that the node presents to peers, and the authorities that it trusts. */
   readonly tls?: TlsOptions | Tls | undefined;
-  /** Where clients reach this replica; told to them, and to the peers. */
+  /** The address at which clients reach this node. It is announced to clients and peers. */
   readonly clientAddress?: string | undefined;
-  /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
+  /**
+   * The node's location, such as `{ machine: 'm1', zone: 'a' }`. Placement uses it to spread the replicas of a shard.
+   */
   readonly labels?: Labels | undefined;
-  /** Only users are let in at its doors. Default false. */
+  /** If true, clients must authenticate. Default: false. */
   readonly auth?: boolean | undefined;
-  /** With `auth`: who shows it may do everything at this node. */
+  /** A token that grants full access on this node. Requires `auth`. */
   readonly rootToken?: string | undefined;
-  /** Without `auth`: who is let in, and what they may do. Default: everybody, everything. */
+  /** A custom access policy, used only without `auth`. Default: every caller may do everything. */
   readonly access?: AccessPolicy | undefined;
   readonly logger?: Logger | undefined;
-  /** false: an idle replica does not keep the process running. Default true. */
+  /** If false, an idle node does not keep the process running. Default: true. */
   readonly keepAlive?: boolean | undefined;
   readonly storage?: Partial<StorageTuning> | undefined;
   readonly limits?: Partial<ReplicaLimits> | undefined;
-  /** Default 1,000: a follower waits so long, and up to as long again, before it stands for election. */
+  /** A follower campaigns after a random time between one and two election timeouts. Default: 1,000. */
   readonly electionTimeoutMs?: number | undefined;
-  /** Default 100. */
+  /** Default: 100. */
   readonly heartbeatIntervalMs?: number | undefined;
-  /** Unanswered write frames, and as many read frames, of one client connection: told in the welcome. Default 256. */
+  /**
+   * The maximum number of outstanding write frames, and separately of read frames, per client connection. Sent to
+   * clients in the handshake. Default: 256.
+   */
   readonly inflightBatchesMax?: number | undefined;
   readonly environment?: Partial<Environment> | undefined;
 }
 
-/** Options that are complete, and do not contradict each other. */
+/** The validated options, with defaults filled in. */
 export interface Settings {
-  /** 0: as the folder says. */
+  /** Zero for a joining node, whose id comes from the cluster or the data directory. */
   readonly id: ReplicaId;
   readonly founders: string;
-  /** The first members of a cluster; empty: there are none but this one, or others have said who they are. */
+  /** The initial cluster. Empty for a standalone store or a joining node. */
   readonly peers: ReadonlyMap<ReplicaId, string>;
-  /** Where the others reach it; '': nobody does. */
+  /** The node's peer address. Empty if it accepts no peer connections. */
   readonly listen: string;
   readonly tls: Tls | undefined;
   readonly limits: ReplicaLimits;
@@ -110,7 +115,7 @@ export interface Settings {
   readonly build: Build;
 }
 
-/** @param onProgress - the storage has done something */
+/** @param onProgress - Called when the storage engine has completed some work. */
 export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () => void): Folder {
   const { id, founders, peers, listen: address, random, build, tls } = settings;
   const open = o.environment?.openStorage ?? openStorage;
@@ -119,7 +124,7 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
     ...o.storage,
     dir: o.dir,
     noteOpenings: address !== '',
-    repair: address !== '', // who never had others has nobody who could give it anything back
+    repair: address !== '', // log repair needs peers
     onProgress,
   };
   return {
@@ -135,7 +140,9 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
   };
 }
 
-/** None in virtual time, which does not pass while the event loop goes round. */
+/**
+ * Returns undefined if busy polling is disabled, or in virtual time, which does not advance while the event loop spins.
+ */
 export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): Vigil | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
@@ -167,15 +174,15 @@ export function checked(o: ReplicaOptions, tls?: Tls): Settings {
   const listen = o.peerListen ?? peers.get(id) ?? '';
   if (listen !== '' || !alone) for (const address of [listen, ...peers.values()]) parseHostPort(address);
   if (alone && listen !== '' && isWildcard(parseHostPort(listen).host)) {
-    const why = `other replicas are told to call this one at ${listen}, and would call themselves`;
-    throw new EraftError('ERAFT_CONFIG', `${why}. Listen for them at an address, or at a name of this machine`);
+    const why = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
+    throw new EraftError('ERAFT_CONFIG', `${why}. Listen for peers on a specific address or host name of this machine`);
   }
   const tcp = { listen, peers, clock, random, logger: o.logger ?? SILENT, keepAlive, tls };
   const network = (own: ReplicaId): Network => {
     if (o.environment?.network !== undefined) return o.environment.network(own);
     if (listen === '') return new NoNetwork();
     const fault = tls === undefined ? '' : whyNotNode(tls.material.node, own);
-    if (fault !== '') throw new EraftError('ERAFT_TLS', `the certificate ${fault}. Give this node its own`);
+    if (fault !== '') throw new EraftError('ERAFT_TLS', `the certificate ${fault}. Give this node its own certificate`);
     return new TcpNetwork({ ...tcp, id: own, queueBytesMax: limits.peerQueueBytesMax });
   };
   const founders = foundersOf(o.clusterName ?? 'eraft', alone ? [id] : [...peers.keys()], o.kind);
@@ -200,12 +207,12 @@ export function checked(o: ReplicaOptions, tls?: Tls): Settings {
   };
 }
 
-/** A root token without `auth` would look like protection, and be none. */
+/** Rejects a root token without `auth`, because it would suggest protection that does not exist. */
 function usersOf({ auth = false, rootToken, access, environment }: Partial<ReplicaOptions>): UserOptions {
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) checkedToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
-    throw new EraftError('ERAFT_CONFIG', 'a root token is given, but access control is off: add --auth (auth)');
+    throw new EraftError('ERAFT_CONFIG', 'a root token is set, but access control is disabled. Add --auth (option: auth)');
   return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
 }
 
@@ -214,14 +221,14 @@ function checkIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
     if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
       throw new EraftError(
         'ERAFT_CONFIG',
-        `the id of a replica must be a whole number from 1 to ${UINT32_MAX}, not ${peer}`,
+        `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`,
       );
     }
   }
   if (peers.size > 0 && !peers.has(id)) {
     throw new EraftError(
       'ERAFT_CONFIG',
-      `replica ${id} is not in the list of peers (${[...peers.keys()].join(', ')}): correct id or peers`,
+      `node ${id} is not in the list of peers (${[...peers.keys()].join(', ')}). Correct the id or peers option`,
     );
   }
 }

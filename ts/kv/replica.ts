@@ -35,13 +35,15 @@ export interface ReplicaEvents {
 const INFLIGHT_BATCHES_MAX = 256;
 const HOLD_MS = 1_000_000;
 
-/** One replica: storage, network, host and service, from recovery to the end. */
+/**
+ * A key-value node. Owns the storage engine, the peer network, `MultiRaft` and the service, from recovery to shutdown.
+ */
 export class ReplicaNode {
   readonly id: ReplicaId;
   readonly service: KvService;
   readonly events: EventEmitter<ReplicaEvents>;
   readonly tls: Tls | undefined;
-  /** What status and metrics tell of: `tls`, and that of doors which have their own. */
+  /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
   readonly certificates: Set<Tls>;
   readonly #host: Host<Pending>;
   readonly #storage: Storage;
@@ -51,7 +53,7 @@ export class ReplicaNode {
   readonly #vitals: VitalSigns | undefined;
   readonly #vigil: Vigil | undefined;
   #closing: Promise<void> | null = null;
-  /** Of calls that wait until this replica is ready. */
+  /** The callbacks of pending `ready` calls. */
   readonly #waiting = new Set<(error: EraftError | null) => void>();
 
   private constructor(parts: Parts, events: EventEmitter<ReplicaEvents>) {
@@ -76,23 +78,24 @@ export class ReplicaNode {
   }
 
   /**
-   * Recovers, listens to its peers, and begins to take part. Resolves before a leader is known: see `ready`.
+   * Recovers the node from its data directory, listens for peers, and starts Raft. Resolves before a leader is known;
+   * use `ready` to wait for one.
    *
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
-   * ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
+   *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
   static async open(options: ReplicaOptions): Promise<ReplicaNode> {
     const settings = checked(options, options.tls && (await tlsOf(options.tls, options)));
     const { clock, random, tls } = settings;
     let wake = (): void => undefined;
     const logger = options.logger ?? SILENT;
-    if (options.join !== undefined) logger.info('opening a data folder that is to belong to a running cluster');
+    if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
     const { storage, joined } = await openFolder(folderOf(options, settings, () => wake()));
     try {
       const id = storage.identity.replica;
-      if (joined !== undefined) logger.info('the cluster has taken this replica in', { replica: id });
+      if (joined !== undefined) logger.info('joined the cluster', { replica: id });
       else if (options.join !== undefined)
-        logger.info('this data folder belongs to a cluster already: join is not used');
+        logger.info('ignoring the join option: the data directory already belongs to a cluster');
       const network = settings.network(id);
       const { limits, times, clientAddress, labels, build } = settings;
       const founders = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
@@ -158,16 +161,15 @@ export class ReplicaNode {
     }
   }
 
-  /** 32 hexadecimal digits; '' until the cluster has formed. */
+  /** The cluster id, as 32 hex digits. Empty until the cluster has formed. */
   get clusterId(): string {
     return this.service.clusterId;
   }
 
   /**
-   * Resolves when the cluster has formed and a leader is known: that of the cluster, or of any shard.
+   * Resolves when the cluster has formed, and the leader of the meta group or of any shard is known.
    *
-   * @param timeoutMs - default: as long as it takes
-   * @throws EraftError (rejects) ERAFT_UNAVAILABLE, ERAFT_FAILED, ERAFT_CLOSED
+   * @param timeoutMs - Default: no timeout.
    */
   ready(timeoutMs?: number): Promise<void> {
     return new Promise((resolve, reject) => {
@@ -196,7 +198,10 @@ export class ReplicaNode {
     });
   }
 
-  /** Has the first group apply at once what is committed, and calls `onApplied`, within the turn, when stale reads see more. */
+  /**
+   * Makes the meta group apply committed entries immediately. Calls `onApplied`, in the same turn, whenever stale reads
+   * can see new data.
+   */
   readAlong(onApplied: () => void): void {
     let told = -1;
     this.#host.group.reader = (applied) => {
@@ -249,20 +254,21 @@ export class ReplicaNode {
   }
 
   /**
-   * Has another replica lead, if this one does, as it is going to be closed. Clients go there by themselves.
+   * Transfers this node's leaderships in preparation for closing it. Clients follow the new leaders automatically.
    *
-   * Resolves when nobody waits for an answer here any more; after two election timeouts at most.
+   * Resolves when no request is pending on this node, or after two election timeouts at most.
    *
-   * @returns whether it has led, and leads no more
+   * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
    */
   handOver(): Promise<boolean> {
     return leave(this.#host, this.service, this.#clock);
   }
 
   /**
-   * Answers what is pending with ERAFT_CLOSED and an honest outcome, then closes links and storage. Idempotent.
+   * Fails pending requests with ERAFT_CLOSED and their outcome (not applied or unknown), then closes peer connections
+   * and storage. Idempotent.
    *
-   * @param handOver - default true: another replica leads first, if this one does; at most two election timeouts
+   * @param handOver - Whether to transfer leadership first, which takes at most two election timeouts. Default: true.
    */
   close({ handOver = true }: { readonly handOver?: boolean } = {}): Promise<void> {
     this.#closing ??= this.#close(handOver);
@@ -285,7 +291,7 @@ export class ReplicaNode {
 }
 
 function closed(inDoubt: boolean): EraftError {
-  return new EraftError('ERAFT_CLOSED', 'the replica is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
+  return new EraftError('ERAFT_CLOSED', 'the node is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
 }
 
 interface Parts {

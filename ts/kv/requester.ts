@@ -1,23 +1,29 @@
 import type { Room } from '../base/room.js';
 import type { Caller } from './access/access.js';
 
-/** Whom the service answers: a connection, a peer that forwards, a local link. */
+/** The sender of a request: a client connection, a forwarding peer, or an in-process client. */
 export interface Requester extends Reader {
-  /** One whole client frame (FrameHeader and body), valid only during the call: copy it or send it at once. Must not throw. */
+  /**
+   * Delivers one whole response frame (header and body). The frame is valid only during the call, so copy it or send it
+   * immediately. Must not throw.
+   */
   reply(frame: Uint8Array): void;
-  /** Who takes its answers together with those of others. Absent: it does so itself. */
+  /** The sink that this requester shares with others. If absent, the requester is its own sink. */
   readonly reader?: Reader;
-  /** Whom its door has let in. */
+  /** The caller that the listener has authenticated. */
   readonly caller?: Caller | undefined;
 }
 
-/** Who takes answers, at a pace of its own. */
+/** A destination for responses, to which backpressure applies. */
 export interface Reader {
-  /** false: gone; nothing is replied to it any more. */
+  /** False after a disconnect. No further responses are sent. */
   readonly alive: boolean;
-  /** For what it wants to read. What finds no room waits, until `KvService.resume` is called or a tick finds some. Absent: any. */
+  /**
+   * The size of read responses that the sink can accept now. A read that does not fit waits until
+   * `KvService.resumeReads` is called, or a tick finds capacity. If absent, any size is accepted.
+   */
   readonly room?: Room;
 }
 
-/** For a request whose answer is of no interest. */
+/** A requester that ignores the response. */
 export const NOBODY: Requester = { alive: true, reply: () => undefined };

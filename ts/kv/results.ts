@@ -6,7 +6,9 @@ import type { Writes } from './writes.js';
 const INITIAL_BYTES = 256 * 1024;
 const KEPT_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Takes what the state machine has evaluated, and gives each record's results to the group that waits for them. */
+/**
+ * Collects the results of executed entries from the state machine, and passes each to the group that is waiting for it.
+ */
 export class Results {
   readonly #machine: StateMachine;
   readonly #writesOf: (group: number) => Writes | undefined;
@@ -18,12 +20,16 @@ export class Results {
     this.#writesOf = writesOf;
   }
 
-  /** These writes wait for results from now on. */
+  /** Registers a group that has proposals waiting for results. */
   expect(writes: Writes): void {
     this.#waiting.add(writes);
   }
 
-  /** Answers what has been evaluated. @param bytes - known to be there; more may have come since */
+  /**
+   * Dispatches all available results.
+   *
+   * @param availableBytes - The size of the results that are known to be ready. More may have arrived since.
+   */
   drain(bytes: number): void {
     if (bytes === 0 && this.#waiting.size === 0) return;
     for (;;) {

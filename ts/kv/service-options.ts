@@ -10,19 +10,19 @@ export interface KvServiceOptions
   extends Omit<KvContext, 'ask' | 'again' | 'isLed' | 'reject' | 'notLeader'>,
     GreetingOptions {
   readonly users: UserOptions;
-  /** Of the data folder. */
+  /** The bootstrap id stored in the data directory. */
   readonly founders: string;
-  /** Of all ports. */
+  /** The TLS configurations of all listeners. */
   readonly certificates: ReadonlySet<Tls>;
-  /** undefined in virtual time, where nothing of the real machine may show. */
+  /** Undefined in virtual time, where measurements of the real machine would break determinism. */
   readonly vitals: VitalSigns | undefined;
-  /** Of its log. */
+  /** The size of a WAL segment. */
   readonly segmentBytes: number;
-  /** Pinned views that the storage holds at once. */
+  /** The maximum number of open read snapshots. */
   readonly viewsMax: number;
-  /** After which it lets go of one that nobody uses. */
+  /** The idle time after which a read snapshot is released. */
   readonly viewIdleMs: number;
-  /** Role or term have changed. */
+  /** Called when the node's role or term in the meta group changes. */
   readonly onState: (role: ReplicaStatus['role'], term: number) => void;
   readonly onFailed: (error: EraftError) => void;
 }

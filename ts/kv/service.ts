@@ -1,16 +1,23 @@
-// ts/kv: the key-value service over the groups of a node: client frames in, answers out.
+// The key-value service of a node. It receives client frames from connections, forwarding peers and in-process clients,
+// and produces response frames.
 //
-// In:   whole client frames, from connections, peers that forward, and local links. Out: whole client frames.
-// Not:  commands (Rust verifies, applies and answers them; here they are bytes), sockets (ts/server), elections (ts/host).
-// May import: ts/host and all that lies below it.
+// Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
+// elections to ts/host. This module may import ts/host and the layers below it.
 //
-// service.ts is what the doors see; desks.ts has the parts; replica.ts makes a whole node of host, storage and network.
-// shard.ts has what is done for one group, local-shards.ts what all of them share. writes.ts proposes, and answers in log order.
-//   routing/   each frame to whoever answers it: here, at the leader, or later     loans/      transactions over several shards
-//   reads/     confirmed by one round, served by one native call                   cuts/       several shards at one moment
-//   watches/   those who wait for changes                                          splitting/  shards that are too large or too busy
-//   access/    users, and who may do what                                          admin/      changes of members and of shards
-//   backups/   backups and snapshots on request                                    status/     what a node says of itself
+// service.ts and desks.ts make up the service. replica.ts assembles a whole node from storage, network, `MultiRaft` and
+// the service. shard.ts holds the request state of one group, and local-shards.ts the state that all groups share.
+// writes.ts proposes writes and responds to them in log order.
+//
+// - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
+// - ts/kv/reads: linearizable and stale reads, and scans.
+// - ts/kv/watches: requests that wait for changes.
+// - ts/kv/loans: cross-shard transactions.
+// - ts/kv/cuts: cross-shard snapshots.
+// - ts/kv/splitting: splits shards that are too large or too busy.
+// - ts/kv/access: users, authentication and authorization.
+// - ts/kv/admin: membership and placement requests.
+// - ts/kv/backups: backups and compaction requests.
+// - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
 import type { Host } from '../host/host.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -29,12 +36,12 @@ export type { LeaderHint } from './routing/leader-hints.js';
 
 const STATUS_MS = 1_000;
 
-/** What the doors of a node see of it. */
+/** The service, as a node's listeners use it. */
 export class KvService {
   readonly replica: ReplicaId;
-  /** For the doors to ask: `handle` serves whatever they let through. */
+  /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: Access;
-  /** For the node alone. */
+  /** The internals of the service. For use by `KvNode` only. */
   readonly desks: Desks;
   readonly #host: Host<Pending>;
 
@@ -53,7 +60,7 @@ export class KvService {
     return this.desks.peeks;
   }
 
-  /** '' until the cluster has formed. */
+  /** Empty until the cluster has formed. */
   get clusterId(): string {
     return this.#host.membership.cluster;
   }
@@ -62,7 +69,7 @@ export class KvService {
     return this.desks.leaders.ofCluster.leader;
   }
 
-  /** Can it reach a leader? Shards go on without one of the first group. */
+  /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
   get isLed(): boolean {
     return this.desks.leaders.isAnyReached;
   }
@@ -71,22 +78,25 @@ export class KvService {
     return this.#host.atlas.shards.length;
   }
 
-  /** Groups that are led here, and have keys that expire. */
+  /** The groups that this node leads and that have keys with a TTL. */
   get timedGroups(): number[] {
     return [...this.desks.shards.all].filter(([, { expiry }]) => expiry.isCounting).map(([group]) => group);
   }
 
-  /** Is the shard of this key one of several, and without a leader? */
+  /** Returns whether the store is split and the shard of `key` has no known leader. */
   isLeaderless(key: Bytes): boolean {
     return this.desks.leaders.isLeaderless(key);
   }
 
-  /** Where clients reach the members: host:port,… */
+  /** The client addresses of the members, as a comma-separated list of `host:port`. */
   get endpoints(): string {
     return this.desks.leaders.ofCluster.endpoints;
   }
 
-  /** Clients reach this replica there from now on; '': nowhere. Peers and clients are told. */
+  /**
+   * Sets this node's client address, and announces it to peers and clients. An empty address means that the node serves
+   * no clients.
+   */
   advertise(address: string): void {
     this.#host.advertise(address);
     this.desks.leaders.followAddresses();
@@ -96,27 +106,34 @@ export class KvService {
     this.desks.board.more = fields;
   }
 
-  /** Calls `listener` when another one leads, and when clients reach members elsewhere. Returns how to stop that. */
+  /**
+   * Calls `listener` when the meta group's leader or a member's client address changes. Returns a function that
+   * unsubscribes.
+   */
   onLeaderChange(listener: LeaderListener): () => void {
     return this.desks.leaders.ofCluster.listen(listener);
   }
 
-  /** Calls `listener` whenever `isLed` may have changed. Returns how to stop that. */
+  /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
   onLeaders(listener: () => void): () => void {
     return this.desks.leaders.listen(listener);
   }
 
-  /** The bytes of a backup, with every write that was answered before. @param goOn - asked before each attempt while there is no leader */
+  /**
+   * Streams a backup that contains every write acknowledged before this call.
+   *
+   * @param shouldRetry - Called before each retry while a leader is unavailable.
+   */
   backup(goOn: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
     return this.desks.bytes.all(goOn);
   }
 
-  /** For whoever waits for one. */
+  /** Explains why the meta group has no leader, for use in timeout errors. */
   get whyNoLeader(): string {
     return this.desks.leaders.whyNone;
   }
 
-  /** Calls `run` once the cluster has an id: now, if it has one. */
+  /** Calls `callback` once the cluster has an id, or immediately if it already has one. */
   whenFormed(run: () => void): void {
     this.desks.greetings.whenFormed(run);
   }
@@ -129,35 +146,38 @@ export class KvService {
     return this.desks.board.own();
   }
 
-  /** Every replica of the cluster, each asked by its peer link; those that do not answer in time are marked. Never rejects. */
+  /**
+   * Collects the status of every node over the peer connections. Nodes that do not respond in time are marked
+   * unreachable. Never rejects.
+   */
   clusterStatus(timeoutMs = STATUS_MS): Promise<ClusterStatus> {
     return this.desks.board.cluster(timeoutMs);
   }
 
-  /** The `replicas` of that status alone, which cost far less than a list of many shards. */
+  /** Returns only the `nodes` of the cluster status, which is much cheaper if there are many shards. */
   replicaStatuses(): Promise<readonly ReplicaStatus[]> {
     return this.desks.board.replicas(STATUS_MS);
   }
 
-  /** For metrics: what is held for whom. */
+  /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
     return this.desks.shards.gauges(this.desks.forwards.count);
   }
 
   /**
-   * Takes one client frame, valid only during the call. Answers come through `from`, some at once, most from a later turn;
-   * what is wrong with a frame is an answer too.
+   * Handles one client frame, which is valid only during the call. Responses are sent to `requester`, usually in a
+   * later turn. An invalid frame causes an error response, not an exception.
    */
   handle(frame: Uint8Array, from: Requester): void {
     this.desks.router.take(frame, from);
   }
 
-  /** A requester that was not ready may be now: reads for it go on. */
+  /** Resumes the reads that were paused by backpressure. Call it when a requester's send capacity has grown. */
   resume(): void {
     this.desks.shards.resume();
   }
 
-  /** See `Peeks.peek`. */
+  /** See `CachedReads.getCached`. */
   peek(key: Bytes): Peeked {
     this.desks.router.demandOpen();
     return this.desks.peeks.peek(key);

@@ -14,34 +14,34 @@ import { Meter } from './splitting/meter.js';
 import { ChangeFeed } from './watches/change-feed.js';
 import { type WriteGauges, Writes } from './writes.js';
 
-const GONE = 'the replica that handled the write has moved to another node: it may have happened';
+const GONE = 'the replica that was handling the write moved to another node. The write may have been applied';
 
-/** What the shards of a node share: limits are for all of them together. */
+/** The state that all shards of a node share. The budgets apply to all shards together. */
 export interface ShardsShared extends WriteGauges {
   readonly waiting: Gauge;
-  /** Requests that wait for keys which are lent, or to be borrowed. */
+  /** The budget for requests that wait for locked keys, or for keys from other shards. */
   readonly keyless: Gauge;
   readonly watchers: Gauge;
-  /** Somebody waits for a leader of this one, until nobody does. */
+  /** Registers a shard that has requests waiting for a leader. It stays registered until its queue is empty. */
   readonly expectLeader: (shard: Shard) => void;
   readonly reads: ReadsShared;
   readonly results: Results;
 }
 
-/** One group, as the service sees it: what was asked of it and is not answered. */
+/** The service's state for one local replica: its pending writes, reads, transactions and watches. */
 export class Shard implements GroupListener<Pending> {
   readonly group: Group<Pending>;
   readonly writes: Writes;
   readonly reads: Reads;
   readonly loans: Loans;
-  /** Those that need a leader of this group while there is none. */
+  /** Holds the requests that need the group's leader while none is available. */
   readonly waiting: WaitingForLeader;
   readonly hints: LeaderHints;
   readonly meter: Meter;
   readonly #context: KvContext;
   readonly #shared: ShardsShared;
   readonly expiry: Expiry;
-  /** null: nobody has watched it. */
+  /** Null until the first watch. */
   #feed: ChangeFeed | null = null;
 
   constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
@@ -96,7 +96,7 @@ export class Shard implements GroupListener<Pending> {
     return this.writes.wantsResults(from, to);
   }
 
-  /** Role, term or leader are no longer what they were. */
+  /** Called when the replica's role, term or leader has changed. */
   onRole(): void {
     const { node, changes } = this.group;
     if (node.role !== 'leader') changes.failAll(() => this.hints.notLeader());
@@ -104,7 +104,7 @@ export class Shard implements GroupListener<Pending> {
     if (node.role !== 'leader') this.loans.stop();
   }
 
-  /** Its group is not here any more. */
+  /** Fails all pending requests, because the replica has been removed from this node. */
   leave(): void {
     this.writes.lose(false, Number.POSITIVE_INFINITY);
     this.failAll((inDoubt) => (inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', GONE) : this.hints.notLeader()));

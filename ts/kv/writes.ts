@@ -10,16 +10,19 @@ import type { KvContext } from './context.js';
 import type { Gauge, Pending } from './pending.js';
 import type { Meter } from './splitting/meter.js';
 
-const BATCH_PREFIX_BYTES = 8; // length u32, zero u32
+const BATCH_PREFIX_BYTES = 8; // a u32 length and four zero bytes
 
-/** Of all groups together. */
+/** The write budgets, which all groups of a node share. */
 export interface WriteGauges {
   readonly proposals: Gauge;
-  /** Bounded by the batches that need them. Counted apart, or each would take the room that the other one needs to end. */
+  /**
+   * The budget for two-phase commit steps, which are bounded by the client batches that cause them. It is separate from
+   * the proposal budget: with one shared budget, waiting batches could starve the steps that unblock them.
+   */
   readonly loanSteps: Gauge;
 }
 
-/** One record of ours that is in the log, and who waits for its batches. */
+/** A log entry that this replica proposed, and the requests that wait for its results. */
 interface Proposed {
   readonly index: number;
   readonly term: number;
@@ -28,10 +31,11 @@ interface Proposed {
 }
 
 /**
- * Writes on the leader: verified, gathered into this turn's record, proposed, and answered when the record is evaluated.
+ * The write path on a leader. Batches are validated, collected into this turn's log entry and proposed. Responses are
+ * sent once the entry has been executed.
  *
- * Waiters are matched by index and term, never by index alone: a leader that loses and regains its place may see another
- * leader's entry at an index that it had given to a write of its own.
+ * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
+ * another leader's entry at an index where it had proposed its own.
  */
 export class Writes {
   readonly #gauges: WriteGauges;
@@ -39,7 +43,7 @@ export class Writes {
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
   #proposed: (Proposed | undefined)[] = [];
-  #head = 0; // in front of it they are answered and let go; cut off now and then
+  #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
 
   constructor(context: KvContext, group: Group<Pending>, gauges: WriteGauges, meter: Meter) {
     this.#meter = meter;
@@ -48,7 +52,10 @@ export class Writes {
     this.#gauges = gauges;
   }
 
-  /** Takes a write frame into this turn's proposal, or answers why not. `frame` is valid only during the call. */
+  /**
+   * Adds a write frame to this turn's proposal. Returns false if it rejected the request. `frame` is valid only during
+   * the call.
+   */
   take(frame: Uint8Array, pending: Pending): boolean {
     const commands = this.admit(frame, pending, pending.isOfLoan ? this.#gauges.loanSteps : this.#gauges.proposals);
     if (commands === 0) return false;
@@ -60,7 +67,9 @@ export class Writes {
     return true;
   }
 
-  /** Verifies it, and counts it in `gauge`. @returns how many commands it has; 0: it was answered with why not */
+  /**
+   * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
+   */
   admit(frame: Uint8Array, pending: Pending, gauge: Gauge): number {
     const refusal = whyNoRoom(this.#group.node.roomless) ?? whyTooMuch(gauge, frame);
     if (refusal !== null) {
@@ -70,7 +79,7 @@ export class Writes {
     const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commands <= 0) {
       const code = errorCodeOf(-commands) ?? 'ERAFT_BAD_REQUEST';
-      this.#context.reject(pending, new EraftError(code, 'the leader refused the writes'));
+      this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }
     pending.charge(gauge, frame.length);
@@ -94,18 +103,21 @@ export class Writes {
           pending,
           new EraftError(
             'ERAFT_OVERLOADED',
-            'too many writes are waiting for a majority of the replicas. Call again later',
+            'too many writes are waiting to be committed by a quorum. Retry later',
           ),
         );
     }
   }
 
-  /** Somebody waits for what is in the log. */
+  /** True if a proposed entry is still waiting for its results. */
   get waits(): boolean {
     return this.#head < this.#proposed.length;
   }
 
-  /** Those in front may belong to a run that the apply thread still works on: what counts is the first one behind `from`. */
+  /**
+   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. Earlier proposals are skipped,
+   * because the apply thread may still be working on them.
+   */
   wantsResults(from: number, to: number): boolean {
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const { index } = this.#proposed[i] ?? { index: 0 };
@@ -114,15 +126,18 @@ export class Writes {
     return false;
   }
 
-  /** Entry (index, term) has been evaluated: `batches` results stand in `slab` from `start` on. */
+  /**
+   * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batches` results, beginning at `start`.
+   */
   onResults(index: number, term: number, slab: Uint8Array, start: number, batches: number): void {
     const proposed = this.#take(index, term);
     if (proposed !== undefined) this.#answerRecord(proposed, slab, start, batches);
   }
 
   /**
-   * What was proposed under another leadership than (leader, term) may commit or not, and nobody here will know in time. But what
-   * is committed, and in our log, is applied here whoever leads, and answered then; unless the disk is in the way.
+   * Fails the proposals of an earlier leadership with an unknown outcome, because this replica may not learn in time
+   * whether they commit. Proposals that are already committed and locally durable are kept: they will be applied here
+   * under any leader, unless the disk is unhealthy.
    */
   lose(leads: boolean, term: number): void {
     const { node } = this.#group;
@@ -150,11 +165,14 @@ export class Writes {
   }
 
   #doubt({ waiters }: Proposed): void {
-    const message = 'the leader was lost while it handled the write: it may have happened';
+    const message = 'leadership was lost while the write was in progress. The write may have been applied';
     for (const pending of waiters) this.#context.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
   }
 
-  /** The record of ours that is entry (index, term), if it is one. */
+  /**
+   * Removes and returns the proposal for the entry (`index`, `term`), if this replica proposed it. Earlier or
+   * overwritten proposals fail with an unknown outcome.
+   */
   #take(index: number, term: number): Proposed | undefined {
     let first = this.#proposed[this.#head];
     while (first !== undefined && (first.index < index || (first.index === index && first.term !== term))) {
@@ -171,14 +189,17 @@ export class Writes {
     return first;
   }
 
-  /** The header of each answer is written over bytes that were read before: what stands in front of its ResultBatch. */
+  /**
+   * Sends each waiter its result. Each frame header is written in place, over the already consumed bytes before the
+   * ResultBatch.
+   */
   #answerRecord({ waiters, since }: Proposed, slab: Uint8Array, start: number, batches: number): void {
     if (batches > waiters.length) throw new Error(`${batches} results for ${waiters.length} batches`);
     let at = start;
     let answered = 0;
     for (const pending of waiters) {
       if (answered++ >= batches) {
-        const message = 'the commands are malformed, or came behind such ones, and were not applied';
+        const message = 'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
         this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
@@ -196,8 +217,8 @@ function whyNoRoom(replicas: readonly ReplicaId[]): EraftError | null {
   if (replicas.length === 0) return null;
   const full = replicas.map(nodeOf);
   const where =
-    full.length === 1 ? `the disk of replica ${full[0]} is` : `the disks of replicas ${full.join(', ')} are`;
-  return new EraftError('ERAFT_DISK_FULL', `${where} full: writes are refused until there is room`);
+    full.length === 1 ? `the disk of node ${full[0]} is` : `the disks of nodes ${full.join(', ')} are`;
+  return new EraftError('ERAFT_DISK_FULL', `${where} full. Writes are rejected until disk space is freed`);
 }
 
 function whyTooMuch(gauge: Gauge, frame: Uint8Array): EraftError | null {
@@ -205,6 +226,6 @@ function whyTooMuch(gauge: Gauge, frame: Uint8Array): EraftError | null {
   const { frames, bytes } = gauge;
   return new EraftError(
     'ERAFT_OVERLOADED',
-    `too many writes are waiting for the log: ${frames}, with ${bytes} bytes. Call again later`,
+    `too many pending writes on this node (${frames} batches, ${bytes} bytes). Retry later`,
   );
 }

@@ -1,33 +1,39 @@
-// Who is speaking, and what that caller may do. Every door of a replica asks here, and decides nothing by itself.
+// Authentication and authorization. All listeners of a node delegate their access decisions to this module.
 //
-// A door calls `identify` once for a connection (HTTP: for a request), `Caller.refusal` for each request, and `Caller.leave` at the end.
-// What a request needs is worked out only for callers with restrictions: for all others no key is looked at.
-// accounts.ts is the policy of a node with access control; allowance.ts counts against limits; audit.ts writes it down.
-// Not: the process that holds the replica, and other replicas (ts/host/members/admission.ts). They have all data anyway.
+// A listener calls `AccessControl.authenticate` once per connection (once per request for HTTP), `Caller.authorize` for
+// each request, and `Caller.close` at the end. The permissions that a request requires are computed only for restricted
+// callers, so other callers do not pay for decoding keys.
+//
+// accounts.ts implements the policy of a node with access control, allowance.ts enforces quotas, and audit.ts writes
+// the audit log. The embedding process and peer nodes are not checked here, because they already have all data. For
+// peers, see ts/host/members/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { Allowance, Share } from './allowance.js';
 import type { Act, Audit, Who } from './audit.js';
 
-/** `peer`: somebody who wants to join, at the port of the replicas. `shared`: the socket in a shared folder. */
+/**
+ * The protocol over which a caller connected. `peer` is a joining node on the peer port. `shared` is the IPC socket of
+ * a shared directory.
+ */
 export type Door = 'websocket' | 'http' | 'redis' | 'peer' | 'shared';
 
 export interface Credentials {
-  /** '': a token alone. */
+  /** The user name. Empty if the caller presents only a token. */
   readonly user: string;
   readonly secret: string;
   /** The common name of a verified client certificate. */
   readonly certificate?: string | undefined;
 }
 
-/** From `first` on, and less than `end`. Empty: open on that side. */
+/** The half-open key range [`first`, `end`). An empty bound leaves that side unbounded. */
 export interface KeyRange {
   readonly first: Uint8Array;
   readonly end: Uint8Array;
 }
 
-/** Most ranges are that, and nobody needs their end. */
+/** A range that contains exactly one key. This is the common case, so `end` is computed only on demand. */
 export class OneKey implements KeyRange {
   readonly first: Uint8Array;
 
@@ -40,40 +46,49 @@ export class OneKey implements KeyRange {
   }
 }
 
+/** A permission that a request requires. */
 export type Need =
-  /** A watch is a read. A write may show what it finds at its keys. */
+  /** Watches require `read`. A permitted write may return the existing values of its keys. */
   | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
-  /** `observe`: status, metrics, members and shards. `admin`: changes of the cluster, backups, and whatever is not known. */
+  /**
+   * `observe` covers status, metrics, and the lists of members and shards. `admin` covers cluster changes, backups and
+   * unknown request types.
+   */
   | { readonly right: 'observe' | 'admin' };
 
-/** The prefixes of the keys that somebody may reach: for scripts, whose keys only the state machine gets to know. */
+/**
+ * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
+ * them.
+ */
 export type Fence = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
 
-/** Whom a policy has let in. Everybody who is may open sessions, and learn where shards and leaders are. */
+/** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
 export interface Identity {
   readonly name: string;
   readonly may: 'everything' | ((need: Need) => boolean);
-  /** Default: around nothing, unless it may do everything. */
+  /** Default: no keys, unless the identity is permitted everything. */
   readonly fence?: Fence;
   readonly allowance?: Allowance | undefined;
   readonly whoami?: Whoami;
-  /** Would it be let in again, with the same rights? Default: always. */
+  /** Returns whether the same credentials would still be accepted, with the same rights. Default: always true. */
   readonly holds?: () => boolean;
-  /** May it have been revoked long ago, without this node hearing of it? Default: never. */
+  /** Returns whether this node's user data is old enough to have missed a revocation. Default: always false. */
   readonly isInDoubt?: () => boolean;
-  /** Default: it may take all that a node has. */
+  /** Limits the identity's use of the node's shared resources. Default: no limit. */
   readonly share?: Share | undefined;
 }
 
-/** Returns undefined, or a better reason, for whom it does not let in. Must not throw. */
+/** Maps credentials to an identity. To reject them, it returns undefined or a more specific error. Must not throw. */
 export type AccessPolicy = (door: Door, credentials: Credentials | undefined) => Identity | EraftError | undefined;
 
 export interface Visitor {
   readonly door: Door;
-  /** Its address, which is asked for only when a line is logged. */
+  /** Provides the remote address, which is read only when a line is logged. */
   readonly from: { readonly remote?: string };
   readonly credentials?: Credentials | undefined;
-  /** Its token or its rights have ended: the door tells it nothing more. */
+  /**
+   * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
+   */
   readonly dismiss?: () => void;
 }
 
@@ -84,15 +99,15 @@ export const OPEN_TO_ALL: AccessPolicy = () => UNRESTRICTED;
 export const OBSERVE: Need = { right: 'observe' };
 export const ADMIN: Need = { right: 'admin' };
 export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
-/** A range without keys: who may read anything may read that. */
+/** Read permission for an empty range. Any caller with at least one readable prefix has it. */
 export const SOME_KEYS: Need = { right: 'read', keys: { first: new Uint8Array(1), end: new Uint8Array(1) } };
 
-/** Valid as long as `key`. */
+/** Returns the permission for one key. The result may share memory with `key`. */
 export function needOfKey(right: 'read' | 'write', key: Bytes): Need {
   return { right, keys: new OneKey(typeof key === 'string' ? Buffer.from(key) : key) };
 }
 
-/** The same, of reads that ask no leader. */
+/** Marks the read permissions as belonging to stale reads, which do not involve the leader. */
 export function asStale(needs: readonly Need[]): Need[] {
   return needs.map((need) => (need.right === 'read' ? { ...need, isStale: true } : need));
 }
@@ -104,7 +119,7 @@ function isLocal(need: Need): boolean {
 export class Access {
   readonly #policy: AccessPolicy;
   readonly #audit: Audit;
-  /** Those whose rights may end. */
+  /** The callers whose access can expire or be revoked. */
   readonly #present = new Set<Caller>();
 
   constructor(policy: AccessPolicy, audit: Audit) {
@@ -113,9 +128,10 @@ export class Access {
   }
 
   /**
-   * Returns who is speaking, or why nobody listens: ERAFT_UNAUTHENTICATED, ERAFT_OVERLOADED, ERAFT_UNAVAILABLE.
+   * Authenticates a connection.
    *
-   * @param before - who has spoken on the same connection until now; it leaves when the new one is let in
+   * @param previousCaller - The connection's current caller, if any. It is closed if authentication succeeds.
+   * @returns The caller, or an error: ERAFT_UNAUTHENTICATED, ERAFT_OVERLOADED or ERAFT_UNAVAILABLE.
    */
   identify(visitor: Visitor, before?: Caller): Caller | EraftError {
     const { door, credentials, from } = visitor;
@@ -130,7 +146,7 @@ export class Access {
     return new Caller(identity, visitor, this.#audit, this.#present);
   }
 
-  /** Who has shown the certificate of a node at the port of the replicas. */
+  /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */
   ofNode(node: number): Caller {
     return new Caller(
       { name: `node ${node}`, may: 'everything' },
@@ -140,7 +156,7 @@ export class Access {
     );
   }
 
-  /** Users or tokens are other ones now. */
+  /** Closes the callers that are no longer valid. Called after users or tokens have changed. */
   review(): void {
     for (const caller of this.#present) caller.review();
   }
@@ -148,7 +164,7 @@ export class Access {
 
 function unknown(credentials: Credentials | undefined): EraftError {
   const what = credentials === undefined ? 'callers without credentials' : 'these credentials';
-  return new EraftError('ERAFT_UNAUTHENTICATED', `this replica does not accept ${what}`);
+  return new EraftError('ERAFT_UNAUTHENTICATED', `this node does not accept ${what}`);
 }
 
 const KEY_BYTES_SHOWN = 100;
@@ -159,6 +175,7 @@ const DEEDS = {
   admin: 'administer the cluster',
 } as const;
 
+/** An authenticated connection. Authorizes its requests and charges them to the user's quota. */
 export class Caller {
   readonly name: string;
   readonly #identity: Identity;
@@ -182,7 +199,7 @@ export class Caller {
     return this.#identity.whoami ?? { ...ANYBODY, name: this.name, admin: this.may(ADMIN), authenticated: true };
   }
 
-  /** undefined: it may reach every key. */
+  /** The key prefixes that the caller may access. Undefined if it may access every key. */
   get fence(): Fence | undefined {
     return this.#identity.may === 'everything' ? undefined : (this.#identity.fence ?? { read: [], write: [] });
   }
@@ -200,8 +217,10 @@ export class Caller {
   }
 
   /**
-   * Why the request is not to be served: ERAFT_FORBIDDEN, ERAFT_OVERLOADED, ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `needsOf` throws.
-   * undefined: serve it.
+   * Checks a request against the caller's permissions and quota, and charges it to the quota.
+   *
+   * @returns Undefined if the request may be served. Otherwise ERAFT_FORBIDDEN, ERAFT_OVERLOADED,
+   *   ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `permissionsOf` threw.
    */
   refusal<R>(needsOf: (request: R) => readonly Need[], request: R, bytes = 0): EraftError | undefined {
     if (this.#hasLeft)
@@ -223,36 +242,39 @@ export class Caller {
     if (isInDoubt && !needs.every(isLocal))
       return new EraftError(
         'ERAFT_UNAVAILABLE',
-        'this node reaches no leader who could confirm its users: call again, or ask another node',
+        'this node cannot reach a leader to confirm that its user data is current. Retry, or use another node',
       );
     const lacking = needs.find((need) => !this.may(need));
     if (lacking === undefined) return undefined;
     const refusal = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${DEEDS[lacking.right]}`);
-    this.#audit.refused(this.#who, refusal); // keys stay out of the log
+    this.#audit.refused(this.#who, refusal); // logged before the key is added, to keep keys out of the log
     if (!('keys' in lacking && lacking.keys instanceof OneKey)) return refusal;
     const key = JSON.stringify(Buffer.from(lacking.keys.first.subarray(0, KEY_BYTES_SHOWN)).toString());
-    const beside = needs.length > 1 ? ', so all that was sent with it is refused' : '';
+    const beside = needs.length > 1 ? ', so the whole batch was rejected' : '';
     return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${lacking.right} the key ${key}${beside}`);
   }
 
-  /** Bytes of answers. */
+  /** Charges response bytes to the caller's quota. */
   sent(bytes: number): void {
     this.#identity.allowance?.spend(0, bytes);
   }
 
-  /** Why it may not have so many further ones: ERAFT_OVERLOADED. */
+  /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */
   refusalOfWatches(more: number): EraftError | undefined {
     return this.#identity.allowance?.refusalOf('watches', more);
   }
 
-  /** It has so many now. */
+  /** Sets the number of watches that this caller has open. */
   countWatches(watches: number): void {
     if (this.#hasLeft) return;
     this.#identity.allowance?.hold('watches', watches - this.#watches);
     this.#watches = watches;
   }
 
-  /** An administrative act begins. @returns what is to be told its outcome, once: `ok`, the code of an error, or `unknown` */
+  /**
+   * Starts auditing an administrative action. Returns a function to call once with the outcome: `ok`, an error code, or
+   * `unknown`.
+   */
   acts(act: Act): (outcome: string) => void {
     const who = this.#who;
     return (outcome) => this.#audit.acted(who, act, outcome);
@@ -264,7 +286,7 @@ export class Caller {
     this.#visitor.dismiss?.();
   }
 
-  /** Idempotent. */
+  /** Releases the caller's connection and watches from its quota. Idempotent. */
   leave(): void {
     if (this.#hasLeft) return;
     this.countWatches(0);

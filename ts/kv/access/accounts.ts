@@ -1,12 +1,12 @@
-// The policy of a node with access control: the users as it knows them, in memory.
+// The access policy of a node with access control, based on an in-memory copy of the user table.
 //
 // SAFETY: access control never fails open.
-// Claim:   a node with `auth` lets in only who shows its root token, or the token or certificate of a user.
-// Why:     whether to ask is an option of the node, and no part of the data. Users that are not read yet, unreadable, or missing from a
-//          backup are no users.
-// Not:     a node that is cut off knows the users as they were. From its start until a majority has confirmed them, and `TRUST_MS` after
-//          the last time, they get only stale reads and the status.
-// Checked: test/access
+// Claim:   a node with `auth` accepts only its root token, or the token or certificate of a user.
+// Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
+//          unreadable, or missing from a backup is treated as empty.
+// Limits: a partitioned node keeps its last known users. From startup until a quorum has confirmed the table, and again
+// once the last confirmation is `CONFIRMATION_VALID_MS` old, users are allowed only stale reads and status requests.
+// Tested:  test/access
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -15,12 +15,15 @@ import { type AccessPolicy, ANYBODY, type Identity, type KeyRange, type Need, On
 import { Allowance, Share } from './allowance.js';
 import { infoOf, ROOT, type StoredUser } from './user-table.js';
 
-/** A user, for as long as its rights stay the same. */
+/** A user's identity. The object is replaced when the user's rights change. */
 interface Account extends Identity {
   readonly rights: Rights;
 }
 
-/** Longer than an election: callers wait through that as they do without access control. */
+/**
+ * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that requests wait through
+ * an election as they do without access control.
+ */
 const TRUST_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
 const AS_ROOT: Identity = { name: ROOT, may: 'everything', whoami: { ...ANYBODY, name: ROOT, authenticated: true } };
@@ -29,11 +32,11 @@ export class Accounts {
   readonly #rootHash: string | undefined;
   readonly #clock: Clock;
   readonly #unixMs: () => number;
-  /** undefined: not read yet. */
+  /** Undefined until the user table has been loaded. */
   #byName: ReadonlyMap<string, Account> | undefined;
-  /** Hashes are compared, so the time that it takes tells nothing of a token. */
+  /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
-  /** When tokens expire; the next one last. */
+  /** The expiry times of all tokens, in descending order. */
   #ends: number[] = [];
   #confirmedAt = Number.NEGATIVE_INFINITY;
   readonly #isInDoubt = (): boolean => this.#clock.now() - this.#confirmedAt > TRUST_MS;
@@ -49,12 +52,13 @@ export class Accounts {
   }
 
   readonly policy: AccessPolicy = (door, credentials) => {
-    if (door === 'shared') return UNRESTRICTED; // who reaches that socket can read the folder
+    // a process that can reach the IPC socket can also read the data directory
+    if (door === 'shared') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
     const found = secret === '' ? this.#ofCertificate(certificate) : this.#ofHash(hashOfToken(secret));
     if (found === undefined && this.#byName === undefined)
-      return new EraftError('ERAFT_UNAVAILABLE', 'this replica has not read its users yet: call again');
+      return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
     return EraftError.is(found) || user === '' || user === found?.name ? found : undefined;
   };
 
@@ -74,12 +78,12 @@ export class Accounts {
       .sort((a, b) => b - a);
   }
 
-  /** Every change before this time of the clock is adopted. */
+  /** Records that all user changes made before `time`, on the node's clock, have been loaded. */
   confirm(at: number): void {
     this.#confirmedAt = Math.max(this.#confirmedAt, at);
   }
 
-  /** Has a token expired since the last call? */
+  /** Discards expiry times that have passed. Returns whether any token has expired since the last call. */
   takeExpired(): boolean {
     const before = this.#ends.length;
     while ((this.#ends.at(-1) ?? NEVER) <= this.#unixMs()) this.#ends.pop();
@@ -122,11 +126,11 @@ function accountOf(name: string, rights: Rights, clock: Clock): Account {
   return { name, rights, may: admin ? 'everything' : may, fence, allowance, share: admin ? undefined : new Share() };
 }
 
-/** Does every key of the range begin so? */
+/** Returns whether every key of the range starts with `prefix`. */
 function covers(prefix: Uint8Array, keys: KeyRange): boolean {
   if (keys instanceof OneKey) return begins(keys.first, prefix);
   const { first, end } = keys;
-  if (end.length > 0 && equalBytes(first, end)) return true; // it has none
+  if (end.length > 0 && equalBytes(first, end)) return true; // the range is empty
   const behind = prefixEnd(prefix);
   return begins(first, prefix) && (behind === undefined || (end.length > 0 && compareBytes(end, behind) <= 0));
 }

@@ -1,4 +1,4 @@
-// What one user has of its limits at this node, over all its connections.
+// Per-user limits on one node, summed over all of the user's connections.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { UserLimits } from '../../proto/users.js';
@@ -6,7 +6,10 @@ import type { UserLimits } from '../../proto/users.js';
 const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
 type Held = 'connections' | 'watches';
 
-/** A request is taken while anything of a second's share is left, and may run into debt: so none is too large to be served ever. */
+/**
+ * A user's rate limits and resource limits. A request is admitted while any of the current second's budget remains, and
+ * may overdraw it. So no request is too large to be served eventually.
+ */
 export class Allowance {
   readonly #name: string;
   readonly #limits: UserLimits;
@@ -21,7 +24,7 @@ export class Allowance {
     this.#at = clock.now();
   }
 
-  /** Why no request is taken now. */
+  /** Refills the rate budgets. Returns ERAFT_OVERLOADED if one of them is exhausted. */
   refusal(): EraftError | undefined {
     const now = this.#clock.now();
     const seconds = (now - this.#at) / 1000;
@@ -33,7 +36,7 @@ export class Allowance {
   refusalOf(what: keyof UserLimits, more: number): EraftError | undefined {
     const limit = this.#limits[what];
     if (limit === undefined || this.#used[what] + more <= limit) return undefined;
-    return new EraftError('ERAFT_OVERLOADED', `${this.#name} has reached its limit at this node: ${what} is ${limit}`);
+    return new EraftError('ERAFT_OVERLOADED', `${this.#name} has reached a quota on this node: ${what} is limited to ${limit}`);
   }
 
   spend(requests: number, bytes: number): void {
@@ -41,22 +44,25 @@ export class Allowance {
     this.#used.bytesPerSecond += bytes;
   }
 
-  /** @param count - negative: they are given back */
+  /** @param delta - Positive to acquire resources, negative to release them. */
   hold(what: Held, count: number): void {
     this.#used[what] += count;
   }
 }
 
-/** What one user has taken of things that a node has for all: three times what is left free, at most. So there is always room for others. */
+/**
+ * Tracks one user's use of the resource pools that all users of a node share. A user may hold at most three times the
+ * amount that remains free, so capacity is always left for other users.
+ */
 export class Share {
   readonly #taken = new Map<object, number>();
 
-  /** How much of the pool must stay free because of this user. */
+  /** Returns how much of `pool` must remain free, given this user's current usage. */
   reserveOf(pool: object): number {
     return (this.#taken.get(pool) ?? 0) / 3;
   }
 
-  /** @param amount - negative: it is given back */
+  /** @param delta - Positive to acquire resources, negative to release them. */
   take(pool: object, amount: number): void {
     this.#taken.set(pool, (this.#taken.get(pool) ?? 0) + amount);
   }

@@ -1,4 +1,4 @@
-// Lines of the log that say who has done what, and who was turned away.
+// The audit log: administrative actions and denied requests.
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT, type Logger } from '../../base/logger.js';
@@ -11,13 +11,13 @@ export interface Who {
 }
 
 export interface Act {
-  /** `users.add`, `nodes.remove`, `backup`. */
+  /** The name of the action, such as `users.add`, `nodes.remove` or `backup`. */
   readonly act: string;
-  /** What was asked for, without secrets. */
+  /** The parameters of the request, without secrets. */
   readonly details?: object;
 }
 
-/** Anybody can cause them. */
+/** Denials are rate-limited in the log, because unauthenticated clients can cause them. */
 const REFUSALS_PER_SECOND_MAX = 10;
 
 export class Audit {
@@ -44,7 +44,7 @@ export class Audit {
       this.#leftOut++;
       return;
     }
-    this.#logger.warn('access refused', known({ code, why: message, ...who, leftOut: this.#leftOut || undefined }));
+    this.#logger.warn('access denied', known({ code, why: message, ...who, leftOut: this.#leftOut || undefined }));
     this.#leftOut = 0;
   }
 }

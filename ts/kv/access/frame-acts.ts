@@ -1,4 +1,4 @@
-// Which client frames are administrative acts, and what became of them.
+// Recognizes administrative actions among client frames, and writes their outcomes to the audit log.
 import { jsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
@@ -11,17 +11,17 @@ import { decodeUsersRequest, idOfHash, type UsersRequest } from '../../proto/use
 import type { Caller } from './access.js';
 import type { Act } from './audit.js';
 
-/** Those of one connection that are not answered yet. */
+/** Tracks the administrative actions of one connection until their responses are sent. */
 export class FrameActs {
   readonly #open = new Map<number, (outcome: string) => void>();
-  /** Clients ask again until it is done. */
+  /** Clients poll a compaction job until it finishes. Only the first request is audited. */
   #compaction = -1;
 
   get isEmpty(): boolean {
     return this.#open.size === 0;
   }
 
-  /** A frame is going to be served. */
+  /** Called before a request frame is served. */
   begin(caller: Caller, frame: Uint8Array): void {
     try {
       const act = this.#actOf(caller, frame);
@@ -32,7 +32,7 @@ export class FrameActs {
     }
   }
 
-  /** @returns whether it answers an act */
+  /** Logs the outcome if `response` completes an audited action, and returns whether it does. */
   end(answer: Uint8Array): boolean {
     if (this.isEmpty) return false;
     const request = requestOf(answer);
@@ -40,7 +40,10 @@ export class FrameActs {
     return this.#open.delete(request);
   }
 
-  /** The caller has gone, and they may go on. */
+  /**
+   * Logs all pending actions with the outcome `unknown`. The caller has disconnected, but the actions may still
+   * complete.
+   */
   abandon(): void {
     for (const tell of this.#open.values()) tell('unknown');
     this.#open.clear();
@@ -78,7 +81,7 @@ export class FrameActs {
   }
 }
 
-/** @param question - the one that changes nothing */
+/** Returns the audit action for a request, or undefined if its operation is `readOnlyOperation`. */
 function changeOf(subject: string, { what, ...details }: { readonly what: string }, question: string): Act | undefined {
   return what === question ? undefined : { act: `${subject}.${what}`, details };
 }

@@ -1,4 +1,4 @@
-// What a caller must be allowed to do for a client frame. A frame is served whole or not at all.
+// Computes the permissions that a client frame requires. A frame is authorized or rejected as a whole.
 import { compareBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
@@ -16,7 +16,10 @@ const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new S
 const WITHOUT_KEY = kinds('register', 'transact');
 const READING = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
 const WRITING = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
-/** Messages of Redis and turns of locks stand in the history under keys that say nothing of whom they are for. */
+/**
+ * The change kinds whose key is an ordinary data key. Redis pub/sub messages and lock grants are also in the change
+ * log, but their keys do not identify the recipient, so watching them requires read access to all keys.
+ */
 const OF_KEYS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
 /** @throws EraftError ERAFT_BAD_REQUEST */
@@ -70,7 +73,7 @@ function needOfCommand({ kind, key, value }: DecodedCommand): Need {
 function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
   const range: Need = { right: 'read', keys: (kinds & ~OF_KEYS) === 0 ? { first, end } : ALL_KEYS };
   if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
-  // A waiter for a lock names no key, but the secret id of its own request.
+  // A lock waiter watches the secret id of its own lock request instead of a data key, so it needs no permission.
   const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnTurn ? [] : [range];
 }

@@ -1,4 +1,4 @@
-// The door for those who call at the port of the replicas, and are none yet.
+// Handles join requests, which arrive on the peer port from nodes that are not members yet.
 import { EraftError } from '../../base/errors.js';
 import { encodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
@@ -15,11 +15,15 @@ interface Service {
   handle(frame: Uint8Array, from: Requester): void;
 }
 
-/** It may ask to belong to the cluster, and nothing else. @throws EraftError ERAFT_BAD_REQUEST */
+/**
+ * Serves a frame from a joining node. Only a join request is accepted.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
 export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): void {
   const { kind, group, request } = readFrameHeader(frame);
   const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
-  if (asked?.what !== 'join') throw malformed('a question that only clients may ask');
+  if (asked?.what !== 'join') throw malformed('a request other than join on the peer port');
   const caller = guest.node ? asNode(service, guest.node, asked.id) : asAnybody(service, frame);
   if (EraftError.is(caller)) guest.answer(encodeError(caller, group, request));
   else pass(service, frame, guest, caller);
@@ -30,23 +34,23 @@ function pass(service: Service, frame: Uint8Array, guest: Guest, caller: Caller)
   acts.begin(caller, frame);
   service.handle(frame, {
     get alive() {
-      if (!guest.alive) acts.abandon(); // nothing else tells that it has gone
+      if (!guest.alive) acts.abandon(); // there is no disconnect event, so a disconnect is detected here
       return guest.alive;
     },
     reply: (said) => {
-      if (said[0] === FRAME.leader) return; // that is for whoever stays
+      if (said[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
       acts.end(said);
       guest.answer(said);
     },
   });
 }
 
-/** A certificate lets its holder join as the node that it names, and as no other. */
+/** A node certificate allows its holder to join only under the node id that the certificate names. */
 function asNode({ access }: Service, node: number, asked: number | undefined): Caller | EraftError {
   if (asked === node) return access.ofNode(node);
   return new EraftError(
     'ERAFT_TLS',
-    `the caller's certificate is that of node ${node}, and it asks to join as another`,
+    `cannot join: the certificate is for node ${node}, but the request names a different node id`,
   );
 }
 

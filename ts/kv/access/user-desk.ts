@@ -15,26 +15,27 @@ import { changed, type UserTable, userOf } from './user-table.js';
 export interface UserOptions {
   readonly auth: boolean;
   readonly rootToken: string | undefined;
-  /** Of a node without `auth`. Default: everybody, everything. */
+  /** The access policy of a node without `auth`. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
-  /** Tokens expire by it. */
+  /** The wall clock that decides token expiry. */
   readonly unixMs: () => number;
 }
 
-/** False: it cannot be reached now. */
+/** Sends a request to a peer. Returns false if the peer is unreachable. */
 type AskPeer = (frame: Uint8Array, from: Requester, to: number) => boolean;
 type Change = UserChange & { readonly change: string };
 
 const WAITING_MAX = 256;
 
 /**
- * Answers what is asked about users, at any node.
+ * Handles requests about users, on any node.
  *
- * SAFETY: changes that meet, or come again.
- * Claim:   each is made once, and undoes no other: a token that was revoked stays so.
- * Why:     the table is replaced only if it has the revision that was read, and it names its last changes. The caller is judged by
- *          that very table, so nobody makes a change behind the one that removes it.
- * Checked: test/access/cluster.test.ts
+ * SAFETY: concurrent and retried user changes.
+ * Claim:   each change is applied once and does not undo another change. In particular, a revoked token stays revoked.
+ * Why:     the table is replaced by a compare-and-swap on its revision, and it lists the ids of its recent changes. The
+ *          caller is revalidated against the same table version, so a user cannot make a change after the change that
+ *          removed it.
+ * Tested:  test/access/cluster.test.ts
  */
 export class UserDesk {
   readonly access: Access;
@@ -43,7 +44,7 @@ export class UserDesk {
   readonly #news: UserNews | undefined;
   readonly #unixMs: () => number;
   readonly #askPeer: AskPeer;
-  /** Changes at this node take turns. Never rejects. */
+  /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
@@ -88,7 +89,7 @@ export class UserDesk {
 
   #inTurn<T>(work: () => Promise<T>): Promise<T> {
     if (this.#waiting >= WAITING_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', `${WAITING_MAX} changes of users wait already`);
+      throw new EraftError('ERAFT_OVERLOADED', `too many user changes are queued (limit: ${WAITING_MAX}). Retry later`);
     this.#waiting++;
     const done = this.#last.then(work).finally(() => this.#waiting--);
     this.#last = done.catch(() => undefined);
@@ -103,14 +104,17 @@ export class UserDesk {
       if (table.changes.includes(request.change)) return table;
       this.#news?.adopt({ revision, table });
       if (pending.from.caller?.hasLeft)
-        throw new EraftError('ERAFT_FORBIDDEN', 'the token or the rights of the caller have changed meanwhile');
+        throw new EraftError('ERAFT_FORBIDDEN', 'the token or the rights of the caller changed while the request was waiting');
       const next = changed(table, request, this.#unixMs());
       if (await this.#row.replace(revision, next)) return next;
     }
-    throw new EraftError('ERAFT_TIMEOUT', 'nobody waits for the change any more');
+    throw new EraftError('ERAFT_TIMEOUT', 'the user change was abandoned: the request timed out or the client disconnected');
   }
 
-  /** So that a change is in force when it is answered. A node that does not answer in time finds it in its log. */
+  /**
+   * Makes all nodes reload the user table, so that a change is in force before its response is sent. A node that does
+   * not respond in time learns of the change from its log.
+   */
   async #tellAll(): Promise<void> {
     const { id, ids } = this.#context.host.membership;
     const tell = (node: number): Promise<void> =>

@@ -1,4 +1,3 @@
-// Keeps the accounts of a node with access control up to date.
 
 import type { KvContext } from '../context.js';
 import type { Access } from './access.js';
@@ -10,8 +9,11 @@ const ASK_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
- * It reads its own store, which needs no majority. And it asks the leader every few seconds, and when it is told of a change: a node that
- * has much log to apply must not go by old users meanwhile. Whatever has the higher revision counts.
+ * Keeps the accounts of a node with access control up to date.
+ *
+ * It polls the local store, which works without a quorum. It also queries the leader every few seconds and when a peer
+ * reports a change, so that a node with a long apply backlog does not use outdated users. The table with the higher
+ * revision wins.
  */
 export class UserNews {
   readonly #context: KvContext;
@@ -19,7 +21,7 @@ export class UserNews {
   readonly #accounts: Accounts;
   readonly #access: Access;
   #revision = -1;
-  /** How far the store was applied at the last look. */
+  /** The applied index at the last poll of the local store. */
   #applied = 0;
   #askedAt = Number.NEGATIVE_INFINITY;
   #lookedAt = Number.NEGATIVE_INFINITY;
@@ -37,7 +39,7 @@ export class UserNews {
     if (this.#accounts.takeExpired()) this.#access.review();
     if (this.#revision >= 0 && now - this.#lookedAt < LOOK_MS) return;
     this.#lookedAt = now;
-    // What fails is tried again.
+    // A failed poll is retried on a later tick.
     if (!this.#isLooking) this.#look().catch(ignore);
     if (!this.#isAsking && now - this.#askedAt >= ASK_MS) this.#ask(now).catch(ignore);
   }
@@ -51,7 +53,7 @@ export class UserNews {
   async #look(): Promise<void> {
     const { applier, node } = this.#context.host.group;
     const { applied } = applier;
-    // After a crash the store is older than the log at first.
+    // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
     if (applied === this.#applied || (this.#revision < 0 && applied < node.commit)) return;
     this.#isLooking = true;
     try {
@@ -62,7 +64,7 @@ export class UserNews {
     }
   }
 
-  /** Without a leader the question waits, and is answered as soon as there is one. */
+  /** If there is no leader, the read waits until one is elected. */
   async #ask(now: number): Promise<void> {
     this.#isAsking = true;
     try {
@@ -79,6 +81,6 @@ export class UserNews {
     this.#accounts.adopt(table.users);
     this.#access.review();
     if (!this.#accounts.hasAdministrator)
-      this.#context.logger.warn('access control is on, and this node knows no administrator: see docs/security.md');
+      this.#context.logger.warn('access control is enabled, but this node has no root token and no admin user: see docs/security.md');
   }
 }

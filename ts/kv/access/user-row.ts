@@ -1,4 +1,4 @@
-// The row of the first group that has the users (native/core/src/store/users.rs).
+// Reads and writes the system key that holds the user table (see native/core/src/store/users.rs).
 import { EraftError } from '../../base/errors.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
@@ -10,7 +10,7 @@ import type { KvContext } from '../context.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 export interface UserVersion {
-  /** 0: there never were any. */
+  /** Zero if the table has never been written. */
   readonly revision: number;
   readonly table: UserTable;
 }
@@ -22,12 +22,12 @@ export class UserRow {
     this.#context = context;
   }
 
-  /** With every change that was answered before. It takes a majority. */
+  /** Reads the table linearizably, which requires a quorum of the meta group. */
   async newest(): Promise<UserVersion> {
     return this.#versionOf(await answerTo(this.#context.ask, encodeUsersScan(false), FRAME.page));
   }
 
-  /** As it is applied at this node. */
+  /** Reads the table as this node has applied it. */
   async here(): Promise<UserVersion> {
     return this.#versionOf(await this.#scanHere(false));
   }
@@ -40,20 +40,20 @@ export class UserRow {
     return revisionOf(await answerTo(this.#context.ask, encodeUsersScan(true), FRAME.page));
   }
 
-  /** @returns false: it has another revision by now, and stays as it is */
+  /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async replace(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
     const results = new ResultReader(await answerTo(this.#context.ask, frame, FRAME.written));
     return results.next() && results.number === 1;
   }
 
-  /** Past the queues of clients: who fills them must not keep its own revocation from being seen. */
+  /** Bypasses the client read queues, so that a user cannot delay its own revocation by filling them. */
   #scanHere(keysOnly: boolean): Promise<Uint8Array> {
     const { host, machine } = this.#context;
     return new Promise((resolve, reject) => {
       const tag = host.tags.take((status, bytes, start, end) => {
         if (status === 0) resolve(copyOf(bytes, start, end - start));
-        else reject(new EraftError('ERAFT_UNAVAILABLE', 'this replica cannot read its users now'));
+        else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
@@ -71,7 +71,7 @@ export class UserRow {
     if (!entries.next()) return { revision: 0, table: NO_USERS };
     const table = decodeUserTable(entries.copyValue());
     if (table === undefined)
-      this.#context.logger.error('the stored users are unreadable: add them again, with a root token');
+      this.#context.logger.error('the stored user table cannot be decoded. Use a root token to add the users again');
     return { revision: entries.revision, table: table ?? NO_USERS };
   }
 }

@@ -1,4 +1,4 @@
-// All users as they are stored, in one row of JSON, and what each change makes of them.
+// The user table, which is stored as one JSON value, and the changes that can be applied to it.
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import {
@@ -24,19 +24,19 @@ export interface StoredUser {
 
 export interface UserTable {
   readonly users: readonly StoredUser[];
-  /** The last ones that were made. */
+  /** The ids of the most recent changes, used to detect retries. */
   readonly changes: readonly string[];
 }
 
 export const NO_USERS: UserTable = { users: [], changes: [] };
-/** Who shows the root token of a node. */
+/** The user name of a caller that presents a node's root token. */
 export const ROOT = 'root';
 
-/** `default` is what Redis clients say without a name. */
+/** `default` is the user name that Redis clients send when none is configured. */
 const RESERVED = [ROOT, 'anybody', 'default'];
 const TOKENS_MAX = 16;
 const CHANGES_KEPT = 1_024;
-/** The rest of the row is for the changes: there is always room to take something away. */
+/** The remainder of the value is reserved for change ids, so a change that removes a user or token always fits. */
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
 export function infoOf({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
@@ -47,7 +47,7 @@ export function userOf({ name, rights, tokens }: StoredUser): User {
   return { name, ...rights, tokens: tokens.map(infoOf) };
 }
 
-/** undefined: it is no table. */
+/** Returns undefined if `row` is not a valid user table. */
 export function decodeUserTable(row: Uint8Array): UserTable | undefined {
   try {
     const { users, changes }: UserTable = JSON.parse(Buffer.from(row).toString());
@@ -67,12 +67,17 @@ export function decodeUserTable(row: Uint8Array): UserTable | undefined {
   }
 }
 
-/** @param now - Unix time in ms. @throws EraftError ERAFT_BAD_REQUEST */
+/**
+ * Returns the table that results from applying `request`.
+ *
+ * @param now - Unix time in milliseconds.
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
 export function changed(table: UserTable, request: UserChange & { readonly change: string }, now: number): UserTable {
   const others = table.users.filter(({ name }) => name !== request.name);
   const users = others.concat(changedUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
   if (Buffer.byteLength(JSON.stringify(users)) > USERS_BYTES_MAX)
-    refuse(`all users together may take ${USERS_BYTES_MAX} bytes: remove users or tokens first`);
+    refuse(`the user table would exceed its limit of ${USERS_BYTES_MAX} bytes. Remove users or tokens first`);
   return { users, changes: [...table.changes, request.change].slice(-CHANGES_KEPT) };
 }
 
@@ -81,18 +86,18 @@ function changedUser({ users }: UserTable, request: UserChange, now: number): St
   const user = users.find((each) => each.name === name);
   if (RESERVED.includes(name)) refuse(`the name ${name} is reserved: choose another`);
   if (user === undefined) {
-    if (request.what !== 'add') refuse(`there is no user ${name}`);
+    if (request.what !== 'add') refuse(`user ${name} does not exist`);
     return { name, rights: { ...NO_RIGHTS, ...request.rights }, tokens: [] };
   }
   switch (request.what) {
     case 'add':
-      return refuse(`there is a user ${name} already`);
+      return refuse(`user ${name} already exists`);
     case 'update':
       return { ...user, rights: { ...user.rights, ...request.rights } };
     case 'remove':
       return undefined;
     case 'issue':
-      if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash))) refuse('that token is in use');
+      if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash))) refuse('the token is already in use');
       return { ...user, tokens: issued(user, request, now) };
     case 'revoke': {
       const tokens = user.tokens.filter(({ hash }) => idOfHash(hash) !== request.id);
@@ -101,7 +106,7 @@ function changedUser({ users }: UserTable, request: UserChange, now: number): St
   }
 }
 
-/** Those that have expired go on this occasion. */
+/** Returns the user's tokens with the new token added and expired tokens removed. */
 function issued(user: StoredUser, request: UserChange & { readonly what: 'issue' }, now: number): StoredToken[] {
   const { hash, ttlMs, retireMs } = request;
   const retired = (token: StoredToken): StoredToken =>
@@ -109,7 +114,7 @@ function issued(user: StoredUser, request: UserChange & { readonly what: 'issue'
       ? token
       : { ...token, expiresAt: Math.min(now + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
   const kept = user.tokens.map(retired).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
-  if (kept.length >= TOKENS_MAX) refuse(`${user.name} has ${TOKENS_MAX} tokens: revoke one first`);
+  if (kept.length >= TOKENS_MAX) refuse(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
   return [...kept, { hash, createdAt: now, expiresAt: ttlMs === undefined ? null : now + ttlMs }];
 }
 

@@ -13,17 +13,17 @@ import { KIND_NAMES, kindOf } from '../founders.js';
 import type { Pending } from '../pending.js';
 import type { PlacementDesk } from './placement-desk.js';
 
-/** While the shards of a node that is to leave are on their way. */
+/** How often to check whether all shards have moved off a node that is being removed. */
 const LOOK_MS = 100;
-const LATE = 'the change of members was not done in time';
+const LATE = 'the membership change timed out';
 
-/** Takes changes of the members, at the leader, and tells who they are. */
+/** Handles requests to list or change the cluster's members. Runs on the meta group's leader. */
 export class MemberDesk {
   readonly #context: KvContext;
   readonly #placement: PlacementDesk;
   readonly #founders: string;
 
-  /** @param founders - of this replica's folder */
+  /** @param bootstrapId - The bootstrap id stored in this node's data directory. */
   constructor(context: KvContext, placement: PlacementDesk, founders: string) {
     this.#context = context;
     this.#placement = placement;
@@ -31,7 +31,8 @@ export class MemberDesk {
   }
 
   /**
-   * Returns false when the next leader has to answer.
+   * Handles a membership request. Returns false if it started a leadership transfer, in which case the next leader must
+   * respond.
    *
    * @throws EraftError ERAFT_BAD_REQUEST, ERAFT_UNAVAILABLE
    */
@@ -43,7 +44,7 @@ export class MemberDesk {
       return false;
     }
     if (request.what === 'list' || request.what === 'lead') {
-      // Not at once: who asks again and again, in this process, leaves others their turns.
+      // Respond at the end of the turn, so that an in-process client that polls in a loop cannot starve the event loop.
       this.#context.clock.endOfTurn(() => this.#reply(pending, host.membership.conf));
       return true;
     }
@@ -51,14 +52,14 @@ export class MemberDesk {
     if (request.what === 'join' && (request.kind ?? 'store') !== kind)
       throw new EraftError(
         'ERAFT_WRONG_CLUSTER',
-        `cannot join: that cluster runs ${KIND_NAMES[kind]}. Correct the address`,
+        `cannot join: the cluster at this address runs ${KIND_NAMES[kind]}. Check the address`,
       );
     if (request.what === 'join' && host.membership.addressOf(host.membership.id) === '') {
-      const why = `no other replica can reach replica ${host.membership.id}, since it was started without --peer-listen (listen)`;
-      throw new EraftError('ERAFT_BAD_REQUEST', `nobody can join: ${why}. Start it again with that first`);
+      const why = `peers cannot reach node ${host.membership.id}, because it was started without --peer-listen (option: listen)`;
+      throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${why}. Restart that node with the option`);
     }
     if (request.what === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
-      throw new EraftError('ERAFT_TLS', 'cannot join without the certificate of a node: make one with eraft cert node');
+      throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.waitsFor = this.#whatFor(this.#takesAway(request) ? request.id : 0);
     pending.fate = 'in-doubt';
     const isWanted = (): boolean => !pending.abandoned();
@@ -69,12 +70,13 @@ export class MemberDesk {
     const change = (): void => {
       const isUsed = (node: number): boolean => this.#placement.isUsed(node);
       const wanted = request.what === 'join' ? { ...request, isUsed } : request;
-      // It may wait long for a newcomer. A first split meanwhile puts shards on the node that was found empty.
+      // The change may be queued for a long time behind a joining node. During that time the first split can place
+      // shards on the drained node, so the last argument checks again that the node is empty.
       host.changes.ask(wanted, isWanted, done, () => !this.#takesAway(request) || !isUsed(request.id));
       host.group.wake();
     };
     if (this.#takesAway(request)) {
-      // What is refused, or lacks a majority, must not empty a node before.
+      // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
       host.changes.judge(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) done(outcome);
         else this.#context.clock.endOfTurn(() => this.#empty(request.id, isWanted, pending, change));
@@ -94,7 +96,7 @@ export class MemberDesk {
     this.#whenEmpty(node, pending, then);
   }
 
-  /** Shards that live on the node go elsewhere first. */
+  /** Calls `onDrained` once all shards have moved off `node`. */
   #whenEmpty(node: number, pending: Pending, then: () => void): void {
     if (!this.#placement.isUsed(node)) {
       pending.waitsFor = this.#whatFor(node);
@@ -110,28 +112,28 @@ export class MemberDesk {
   #whatStays(node: number): string {
     const { shards } = this.#context.host.atlas;
     const stuck = shards.filter(({ nodes, leader }) => leader === 0 && nodes.includes(node)).map(({ group }) => group);
-    if (stuck.length === 0) return `${LATE}: shards are still on their way from node ${node} to others. Ask again`;
-    const why = `shard ${stuck.join(', ')} lives on node ${node}, and cannot move while most of its nodes are away`;
-    return `${LATE}: ${why}. Start them. If they are lost for good, so is what only they had: eraft recover`;
+    if (stuck.length === 0) return `${LATE}: shards are still moving off node ${node}. Retry`;
+    const why = `shard ${stuck.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
+    return `${LATE}: ${why}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
   }
 
-  /** @param leaver - nobody needs it to run; 0: none */
+  /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
   #whatFor(leaver: number): string {
     const { host, network } = this.#context;
     const away = host.membership.ids.filter(
       (id) => id !== host.membership.id && id !== leaver && !network.connected(id),
     );
-    if (away.length === 0) return `${LATE}: whoever is to vote must have all data first. Ask again`;
-    const why = `of those who are to vote, a majority must run, and replica ${away.join(', ')} does not`;
-    return `${LATE}: ${why}. If it is gone for good, remove it first (eraft node remove ${away[0]})`;
+    if (away.length === 0) return `${LATE}: a new voter must catch up with the leader first. Retry`;
+    const why = `a quorum of the new voters must be running, but node ${away.join(', ')} is unreachable`;
+    return `${LATE}: ${why}. If it is permanently lost, remove it first (eraft node remove ${away[0]})`;
   }
 
   #handOverTo(id: ReplicaId): void {
     const { host } = this.#context;
     if (host.membership.conf.members.get(id)?.role !== ROLE.voter)
-      throw new EraftError('ERAFT_BAD_REQUEST', `replica ${id} cannot lead: it is no voter of this cluster`);
+      throw new EraftError('ERAFT_BAD_REQUEST', `cannot transfer leadership to node ${id}: it is not a voter in this cluster`);
     if (!host.group.handOverTo(id))
-      throw new EraftError('ERAFT_UNAVAILABLE', `replica ${id} cannot take over now: it is away, or lags behind`);
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot transfer leadership to node ${id}: it is unreachable or lagging`);
     host.group.wake();
   }
 

@@ -7,22 +7,25 @@ import type { Pending } from '../pending.js';
 import { SystemRows } from './system-rows.js';
 
 const SHARDS_OF_NODE_MAX = 5_000;
-/** The state of all groups of a node stands at the beginning of each segment of its log, in an eighth of it at most. */
+/**
+ * The WAL space budgeted per group. Each WAL segment starts with the state of all groups on the node, which may fill at
+ * most one eighth of the segment.
+ */
 const GROUP_STATE_BYTES = 512;
-const LATE = 'it was not done in time, and may still be done';
+const LATE = 'the placement request timed out, but may still complete';
 const DISK = {
-  full: 'is full. Make room',
-  stalled: 'does not answer. Check it',
-  doubtful: 'was full or stalled lately. Wait ten minutes',
+  full: 'is full. Free some disk space',
+  stalled: 'is not responding. Check the disk',
+  doubtful: 'was recently full or stalled. Wait ten minutes',
 } as const;
 
-/** It is to leave the cluster, as long as somebody waits for that. */
+/** A node that is being drained for removal. Draining stops when the removal request is abandoned. */
 interface Leaver {
   readonly node: number;
   readonly isWanted: () => boolean;
 }
 
-/** Takes what is wanted of shards, at the node that leads the first group, and has it done. */
+/** Handles shard placement requests by passing them to the placement controller. Runs on the meta group's leader. */
 export class PlacementDesk {
   readonly #context: KvContext;
   readonly #controller: Controller;
@@ -56,29 +59,29 @@ export class PlacementDesk {
     this.#controller.ask(request, isWanted, (outcome) => {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, number));
       else if (request.what === 'outgrown')
-        pending.fail(outcome); // metrics count what clients are refused
+        pending.fail(outcome); // an internal split request: the rejection metric counts only client requests
       else this.#context.reject(pending, outcome);
     });
   }
 
   #whyLate(request: PlacementRequest): string {
-    if (request.what !== 'move' && request.what !== 'lead') return `${LATE}. Ask again`;
+    if (request.what !== 'move' && request.what !== 'lead') return `${LATE}. Retry`;
     const { shard } = request;
     if (this.#context.host.atlas.find(shard)?.leader === 0)
-      return `${LATE}: shard ${shard} has no leader, and cannot move while most of its nodes are away. Start them`;
+      return `${LATE}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
     if (request.what === 'lead' && this.#context.host.hasBrokenLink(request.node))
-      return `${LATE}: node ${request.node} cannot reach all others, or lately could not. eraft doctor names a broken link`;
+      return `${LATE}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     const nodes = request.what === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#whyUnfit(id)).find((why) => why !== '');
-    return obstacle === undefined ? `${LATE}. Ask again` : `${LATE}: ${obstacle}, or choose another node`;
+    return obstacle === undefined ? `${LATE}. Retry` : `${LATE}: ${obstacle}, or choose another node`;
   }
 
-  /** Why a node is given nothing now, and what helps; '': it is fit. */
+  /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
   #whyUnfit(id: number): string {
     const { host } = this.#context;
-    if (!this.#isThere(id)) return `node ${id} cannot be reached. Start it`;
-    if (this.#isLeaving(id)) return `node ${id} is being removed. Stop that`;
-    if (host.peers.get(id)?.damaged === true) return `node ${id} is being repaired. Wait for that`;
+    if (!this.#isThere(id)) return `node ${id} is unreachable. Start it`;
+    if (this.#isLeaving(id)) return `node ${id} is being removed. Cancel the removal`;
+    if (host.peers.get(id)?.damaged === true) return `node ${id} is repairing its log. Wait for the repair to finish`;
     const own = host.progress.diskFull ? 'full' : 'well';
     const health = id === host.membership.id ? own : host.group.node.healthOf(id);
     return health === 'well' ? '' : `the disk of node ${id} ${DISK[health]}`;
@@ -92,12 +95,12 @@ export class PlacementDesk {
     return this.#leavers.some(({ node, isWanted }) => node === id && isWanted());
   }
 
-  /** Does any shard live on that node? */
+  /** Returns whether any shard has a replica on `node`. */
   isUsed(node: number): boolean {
     return this.#controller.isUsed(node);
   }
 
-  /** Until nobody waits for that any more, the node gets no shards, and gives away what it has. */
+  /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
   leaves(node: number, isWanted: () => boolean): void {
     this.#leavers = [...this.#leavers, { node, isWanted }];
   }
@@ -107,7 +110,7 @@ export class PlacementDesk {
     this.#controller.tick(now);
   }
 
-  /** In each turn: who waits for a change of shards is not to wait for a tick, too. */
+  /** Runs the controller if a request is waiting, so that the request is not delayed until the next tick. */
   beforeTurn(): void {
     if (this.#controller.isAsked) this.#controller.tick(this.#context.clock.now());
   }
@@ -120,7 +123,7 @@ export class PlacementDesk {
     const { host, limits } = this.#context;
     const { ids } = host.membership;
     const fit = new Set(ids.filter((id) => this.#whyUnfit(id) === ''));
-    // A replica that may come back is better than none.
+    // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
     const canReplace = fit.size >= this.#controller.replicas;
     return ids.map((id) => {
       const isReplaced = canReplace && !this.#isThere(id) && host.awayFor(id).ms >= limits.replaceAfterMs;

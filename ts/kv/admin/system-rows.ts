@@ -9,11 +9,11 @@ import type { Requester } from '../requester.js';
 
 const PAGE_ROWS = 1_000;
 
-/** The cluster's own rows, asked for as a client asks for its own: text under text. */
+/** Reads and writes system keys through the ordinary request path. Keys and values are strings. */
 export class SystemRows implements Rows {
   readonly #ask: (frame: Uint8Array, from: Requester) => void;
 
-  /** @param ask - gives a frame to this node, as a client does */
+  /** @param submit - Submits a request frame to this node, as a client would. */
   constructor(ask: (frame: Uint8Array, from: Requester) => void) {
     this.#ask = ask;
   }
@@ -48,12 +48,16 @@ export class SystemRows implements Rows {
 
   async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
     const results = new ResultReader(await answerTo(this.#ask, encodeSystemWrite(commands, absent), FRAME.written));
-    if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'there is only one shard yet');
+    if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
 }
 
-/** The body of the answer, in memory of its own. @throws EraftError (rejects) what is answered instead */
+/**
+ * Submits `frame`, and resolves with a copy of the response body.
+ *
+ * @throws EraftError (rejects) The error in an error response.
+ */
 export function answerTo(
   ask: (frame: Uint8Array, from: Requester) => void,
   frame: Uint8Array,

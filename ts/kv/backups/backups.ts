@@ -5,27 +5,30 @@ import type { Pending } from '../pending.js';
 import type { Requester } from '../requester.js';
 import type { BackupBytes, Bytes } from './bytes.js';
 
-/** Backups at once: each holds on to a state of the store. */
+/** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
 const BACKUPS_MAX = 8;
 
-/** A client that has not asked for so long is gone. Sooner when another one needs its place and its connection is closed. */
+/**
+ * A backup is closed after this long without a request. It is closed sooner if its slot is needed and its client has
+ * disconnected.
+ */
 const IDLE_MS = 60_000;
-/** And when it has several. */
+/** When slots are needed, a client may keep only one backup that has been idle for this long. */
 const SILENT_MS = 2_000;
 
-/** An answer is sent when it has so many bytes. */
+/** A part is sent once it has at least this many bytes. */
 const PART_BYTES = 512 * 1024;
 
-/** One backup, from the first request for it to the last. */
+/** The state of one backup, from its first request to its last. */
 class Backup {
   readonly isOfShard: boolean;
   askedAt = 0;
-  /** Who asked last. */
+  /** The sender of the most recent request. */
   reader: Requester | null = null;
-  /** The last request, and what it is told if it has to wait for too long. */
+  /** The most recent request. It reports `#timeoutReason` if it times out. */
   #asked: Pending | null = null;
   #waitsFor: string | null = null;
-  /** All of it is read: it is only remembered, as its last answer may be lost. */
+  /** True once all data has been read. The session is kept in case the last response was lost. */
   over = false;
   readonly #bytes: Bytes;
   #next = 0;
@@ -36,7 +39,11 @@ class Backup {
     this.#bytes = bytes;
   }
 
-  /** @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for another part than the last one and the next */
+  /**
+   * Returns the next part, or the previous part again for a retry.
+   *
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other part number.
+   */
   part(number: number): Promise<Uint8Array> {
     if (number === this.#next) {
       this.#next++;
@@ -58,7 +65,7 @@ class Backup {
   }
 
   end(): void {
-    this.#bytes.return().catch(() => undefined); // what was still being read for it
+    this.#bytes.return().catch(() => undefined); // ignore a failure of the read that is still in progress
   }
 
   async #read(): Promise<Uint8Array> {
@@ -74,7 +81,7 @@ class Backup {
   }
 }
 
-/** Backups for clients, part by part, and single shards for the backups that other nodes make. */
+/** Serves backups in parts: whole backups to clients, and single shards to peers that are assembling a backup. */
 export class Backups {
   readonly #context: KvContext;
   readonly #bytes: BackupBytes;
@@ -85,7 +92,7 @@ export class Backups {
     this.#bytes = bytes;
   }
 
-  /** A request that names this replica, or none. */
+  /** Handles a backup request that is addressed to this node, or to no particular node. */
   take({ backup: id, part, cut = 0 }: BackupRequest, pending: Pending): void {
     const { clock, host } = this.#context;
     const answer = (data: Uint8Array): void =>
@@ -103,7 +110,7 @@ export class Backups {
     });
   }
 
-  /** Lets go of backups that nobody asks for any more. Called at every tick. */
+  /** Closes idle backups. Called on every tick. */
   sweep(now: number): void {
     for (const [id, { askedAt }] of this.#backups) if (now - askedAt > IDLE_MS) this.#end(id);
   }
@@ -112,7 +119,7 @@ export class Backups {
     if (part !== 0) throw lost();
     if (this.#open(cut !== 0) >= BACKUPS_MAX) this.#makeRoom();
     if (this.#open(cut !== 0) >= BACKUPS_MAX) {
-      throw new EraftError('ERAFT_OVERLOADED', `this replica is sending ${BACKUPS_MAX} backups already`);
+      throw new EraftError('ERAFT_OVERLOADED', `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`);
     }
     const isWanted = (): boolean => this.#backups.get(id) === backup;
     const first = this.#context.host.group.id;
@@ -125,7 +132,7 @@ export class Backups {
     return backup;
   }
 
-  /** Ends those whose reader has gone. One that has fallen silent keeps a single one. */
+  /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
   #makeRoom(): void {
     const now = this.#context.clock.now();
     const silent = new Set<Requester | null>();
@@ -136,7 +143,10 @@ export class Backups {
     }
   }
 
-  /** Whole backups wait for single shards of other nodes, so they must not take their places. */
+  /**
+   * Counts the unfinished backups of one kind. Whole backups wait for single shards from other nodes, so the two kinds
+   * have separate limits to avoid a deadlock.
+   */
   #open(isOfShard: boolean): number {
     return [...this.#backups.values()].filter((backup) => !backup.over && backup.isOfShard === isOfShard).length;
   }
@@ -148,9 +158,9 @@ export class Backups {
 }
 
 function lateShard(shard: number): string {
-  return `shard ${shard} does not answer, or waits for one that does not, and a backup needs all shards. eraft status says which nodes are away`;
+  return `the backup needs shard ${shard}, which is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
 }
 
 function lost(): EraftError {
-  return new EraftError('ERAFT_SNAPSHOT_LOST', 'this replica does not have the backup any more: start again');
+  return new EraftError('ERAFT_SNAPSHOT_LOST', 'this node no longer has the backup in progress. Start a new backup');
 }

@@ -10,13 +10,13 @@ import type { Cutter } from '../cuts/cutter.js';
 import { lookFrame, NEWEST } from '../looks.js';
 import type { SnapshotDesk } from './snapshot-desk.js';
 
-/** Before a question that nobody could answer is asked again. */
+/** The delay before a failed request is retried. */
 const RETRY_MS = 200;
 
-/** Of a look that waits for a leader, or for this replica to have applied enough. */
+/** How long a revision probe may wait for a leader, or for the local replica to catch up. */
 const LOOK_MS = 60_000;
 
-/** Of a node that sends a shard: a connection that has broken is there again by then. */
+/** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
 const SILENCE_MS = 4_000;
 
 const NOTHING = new Uint8Array(0);
@@ -25,15 +25,16 @@ const ALL_KEYS = { start: NOTHING, end: NOTHING };
 export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
 
 /**
- * The bytes of backups: the snapshots of all shards, one behind the other. If the first group is no shard and has users, its own
- * comes before them.
+ * Produces the bytes of a backup: the concatenated snapshots of all shards. In a split store that has users, the meta
+ * group's snapshot comes first.
  *
- * SAFETY: a backup holds each key once, and every write that was answered before it was asked for.
- * Claim:   it is the store at one moment, while shards split, move and change their leaders, whichever node makes it.
- * Why:     several shards are read from a cut of all keys (cuts/cutter.ts). Of a store that was never split, a linearizable scan tells the
- *          revision that its leader had applied; the snapshot begins when this replica has applied that as well, and counts only
- *          if it says of itself that it has all keys.
- * Checked: test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cuts.test.ts.
+ * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
+ * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
+ * Why:     a split store is read from a cross-shard snapshot of all keys (cuts/cutter.ts). For an unsplit store, a
+ *          linearizable scan returns the revision that the leader has applied. The snapshot starts once the local
+ *          replica has applied that revision, and is accepted as the whole backup only if its header shows that it has
+ *          all keys.
+ * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cuts.test.ts
  */
 export class BackupBytes {
   readonly #context: KvContext;
@@ -47,14 +48,14 @@ export class BackupBytes {
   }
 
   /**
-   * Those of all shards.
+   * Streams a backup of all shards.
    *
-   * @param goOn - asked before it is tried again to reach a shard
-   * @param onShard - told whose turn it is
-   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST when a node goes away whose shards are not read yet
+   * @param shouldRetry - Called before each retry of an unavailable shard.
+   * @param onShard - Called with the shard that the backup is currently waiting for or reading.
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
   async *all(goOn: () => boolean, onShard: (group: number) => void = () => undefined): Bytes {
-    // Nothing was begun yet, so nobody waits for room.
+    // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && goOn();
     const begin = yield* this.#patiently(() => this.#ofFirstGroup(), mayRetry);
     if (begin !== undefined && !isOfCluster(begin)) return;
@@ -71,12 +72,15 @@ export class BackupBytes {
     }
   }
 
-  /** Those of one shard, out of its view in a cut here. */
+  /** Streams one shard from its local read snapshot, which belongs to the cross-shard snapshot `snapshotId`. */
   kept(cut: number, group: number): Bytes {
     return this.#snapshots.backup(group, cut);
   }
 
-  /** All keys, if the store was never split; else its users, if there are any. */
+  /**
+   * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store it is sent only if
+   * there are users.
+   */
   async *#ofFirstGroup(): Bytes {
     const { host, machine } = this.#context;
     const group = host.group.id;
@@ -88,7 +92,7 @@ export class BackupBytes {
     yield* this.#snapshots.backup(group);
   }
 
-  /** A snapshot, tried again until its first bytes come. @returns those */
+  /** Streams a snapshot, and retries failures that occur before its first chunk. Returns the first chunk. */
   async *#patiently(
     open: () => Bytes,
     mayRetry: (error: EraftError) => boolean,
@@ -107,17 +111,21 @@ export class BackupBytes {
     }
   }
 
-  /** Without a leader of the first group they are taken as they are here. @throws EraftError while this node lags behind */
+  /**
+   * Returns whether a user table has been written. Uses the local copy if the meta group has no leader.
+   *
+   * @throws EraftError ERAFT_UNAVAILABLE if this node has not applied the latest user change.
+   */
   async #hasUsers(): Promise<boolean> {
     const { host, machine } = this.#context;
     const row = new UserRow(this.#context);
     const revision = host.group.node.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
     if (revision === 0) return false;
     if (machine.place(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
-    throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the last change of users yet');
+    throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
   }
 
-  /** Those of one shard, part by part, from the node that keeps its view. */
+  /** Streams one shard, part by part, from the node that holds its read snapshot. */
   async *#elsewhere(cut: number, group: number, replica: number): Bytes {
     const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isWhole = false;
@@ -134,7 +142,7 @@ export class BackupBytes {
     }
   }
 
-  /** Asks again for a while: whoever keeps the view has to come back. */
+  /** Fetches one part. Retries for a while, because no other node has the read snapshot. */
   async #part(frame: Uint8Array, part: number): Promise<BackupReply> {
     const { clock } = this.#context;
     const until = clock.now() + SILENCE_MS;
@@ -148,7 +156,7 @@ export class BackupBytes {
         if (!EraftError.is(error) || !error.retryable) throw error;
         if (error.code === 'ERAFT_SNAPSHOT_LOST' || (part === 0 && error.code === 'ERAFT_OVERLOADED')) throw error;
         if (clock.now() > until) {
-          throw new EraftError('ERAFT_SNAPSHOT_LOST', `a node that sent a shard has gone: ${error.message}`, {
+          throw new EraftError('ERAFT_SNAPSHOT_LOST', `the backup lost contact with a node that was sending a shard: ${error.message}`, {
             cause: error,
           });
         }
@@ -157,7 +165,7 @@ export class BackupBytes {
     }
   }
 
-  /** @returns the revision that the answer contains */
+  /** Sends a revision probe, and returns the revision in its response. */
   #look(frame: Uint8Array): Promise<number> {
     return this.#answer(frame, FRAME.page, (body) => decodeScanPage(body).revision);
   }

@@ -5,7 +5,7 @@ import type { KvContext } from '../context.js';
 import type { Ask } from '../status/board.js';
 import type { SnapshotDesk } from './snapshot-desk.js';
 
-/** What came of a job is remembered for so long after somebody asked for it. */
+/** How long a job's result is kept after it was last polled. */
 const IDLE_MS = 60_000;
 
 interface Job {
@@ -13,7 +13,7 @@ interface Job {
   found: Compaction;
 }
 
-/** Snapshots that every replica makes on request, each cutting its log behind it. */
+/** Handles compaction requests, which make every node take a snapshot and compact its log. */
 export class Compactions {
   readonly #context: KvContext;
   readonly #desk: SnapshotDesk;
@@ -26,7 +26,7 @@ export class Compactions {
     this.#ask = ask;
   }
 
-  /** How far this replica is with `job`, which begins when it is new. */
+  /** Returns the state of the job on this node. Starts the job if its id is new. */
   own(job: number): Compaction {
     const now = this.#context.clock.now();
     const known = this.#jobs.get(job);
@@ -48,7 +48,7 @@ export class Compactions {
     return begun.found;
   }
 
-  /** Every replica's word on `job`. Never rejects. */
+  /** Returns the state of the job on every node. Never rejects. */
   async everywhere(job: number, timeoutMs: number): Promise<readonly Compaction[]> {
     const { ids } = this.#context.host.membership;
     const here = this.#context.host.membership.id;

@@ -2,14 +2,14 @@ import { EraftError } from '../../base/errors.js';
 import type { Done, SnapshotFiles, SnapshotInfo } from '../../host/snapshots/files.js';
 import { DEFAULT_GROUP } from '../../proto/frame.js';
 
-/** What the desk needs of the host. */
+/** The part of `MultiRaft` that the handler uses. */
 export interface SnapshotMaker {
-  /** undefined: the group has no replica here. */
+  /** Returns undefined if the group has no replica on this node. */
   snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
   compact(): Promise<SnapshotInfo>;
 }
 
-/** Snapshots for those outside. */
+/** Creates and streams Raft snapshots for backups and compaction requests. */
 export class SnapshotDesk {
   readonly #host: SnapshotMaker;
 
@@ -17,21 +17,24 @@ export class SnapshotDesk {
     this.#host = host;
   }
 
-  /** Has one made of what is applied here now, and the log cut behind it but for its newest part. */
+  /** Takes a snapshot of the locally applied state, and compacts the log except for its most recent entries. */
   compact(): Promise<SnapshotInfo> {
     return this.#host.compact();
   }
 
   /**
-   * The bytes of a snapshot of what the group has applied here now: read from the store as they are asked for, and kept nowhere. The first
-   * come at once, however large the store is. Whoever stops early has to `return` it, as `for await` does.
+   * Streams a snapshot of the group's locally applied state. Chunks are read from the store on demand and are not
+   * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call `return`,
+   * as `for await` does.
    *
-   * @param cut - as that has it, even if the group has left this node
-   * @throws EraftError ERAFT_NOT_LEADER when there is no replica of it here, ERAFT_OVERLOADED when too many are being read, ERAFT_BAD_REQUEST when nothing is applied, ERAFT_IO, ERAFT_CLOSED
+   * @param snapshotId - If nonzero, the cross-shard snapshot to read from. This works even after the group has left
+   *   this node.
+   * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
+   *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */
   async *backup(group: number, cut = 0): AsyncGenerator<Uint8Array, void, undefined> {
     const files = this.#host.snapshotsOf(cut === 0 ? group : DEFAULT_GROUP)?.files;
-    if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica here`);
+    if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
     const stream = await settled<number>((done) => files.openStream(done, { cut, group }));
     try {
       for (;;) {

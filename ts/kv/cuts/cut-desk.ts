@@ -1,4 +1,5 @@
-// Frames about cuts, and the cuts that clients hold. A client takes no part in making one, so it can hold nobody up.
+// Handles cross-shard snapshot requests, and tracks the snapshots that clients hold. Clients take no part in the
+// snapshot protocol itself, so a slow client cannot block writes.
 import { EraftError } from '../../base/errors.js';
 import { type Cut, type CutRange, type CutRequest, encodeCut, NO_CUT } from '../../proto/cut-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -15,7 +16,10 @@ import { PeerRequester } from '../routing/peer-requesters.js';
 import { type AskPeer, Cutter } from './cutter.js';
 import { Holds } from './holds.js';
 
-/** So long may a brief cut lie idle, and one of which nothing was read yet: its caller may have given up. */
+/**
+ * The idle timeout of a short-lived snapshot. It also applies to any snapshot before its first read, because the client
+ * may have given up.
+ */
 const BRIEF_MS = 10_000;
 const TICKETS_MAX = 4_096;
 
@@ -27,11 +31,11 @@ export interface CutDeskParts {
   readonly viewIdleMs: number;
 }
 
-/** One client's share in a cut. */
+/** One client's reference to a cross-shard snapshot. */
 interface Ticket {
   readonly from: Requester;
   readonly brief: boolean;
-  /** 0: it is being made. */
+  /** The snapshot id. Zero while the snapshot is being created. */
   id: number;
   until: number;
 }
@@ -54,13 +58,13 @@ export class CutDesk {
   take(request: CutRequest, pending: Pending): void {
     const node = pending.from instanceof PeerRequester ? pending.from.reader.node : 0;
     if (node === 0 && !['open', 'look', 'close'].includes(request.what))
-      throw malformed('a step of a cut, which is for nodes');
+      throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#answer(request, pending, node)
       .then((cut) => pending.reply(encodeCut(cut, pending.group, pending.request)))
       .catch((error) => this.#context.reject(pending, asEraftError(error)));
   }
 
-  /** @param node - that asks; 0: a client */
+  /** @param node - The requesting node. Zero if the request comes from a client. */
   async #answer(request: CutRequest, pending: Pending, node: number): Promise<Cut> {
     if (request.what === 'open') return await this.#open(request.ranges, request.brief, pending);
     if (request.what === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
@@ -72,14 +76,14 @@ export class CutDesk {
   }
 
   async #open(ranges: readonly CutRange[], brief: boolean, pending: Pending): Promise<Cut> {
-    if (ranges.length === 0) throw malformed('a cut of nothing');
+    if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ticket = { from: pending.from, brief, id: 0, until: 0 };
     this.#admit(ticket);
     const onShard = (group: number): void => {
       pending.waitsFor =
         group === 0
-          ? 'the shards have not come to rest at one moment yet'
-          : `shard ${group} does not answer, or waits for one that does not. eraft status says which nodes are away`;
+          ? 'timed out while pausing the shards for a cross-shard snapshot'
+          : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
     try {
       const cut = await this.cutter.take(ranges, () => !pending.abandoned(), onShard);
@@ -91,20 +95,28 @@ export class CutDesk {
     }
   }
 
-  /** A client may hold as many as are free for all others. Brief ones count apart, so that scans leave room for `getMany`. */
+  /**
+   * A client may open a snapshot only while it holds fewer than remain free. Short-lived snapshots are counted
+   * separately, so that scans cannot starve `getMany`.
+   */
   #admit(ticket: Ticket): void {
     const { viewsMax } = this.#parts;
     const alike = [...this.#tickets].filter(({ brief }) => brief === ticket.brief);
     const taken = new Set(alike.map(({ id }) => id)).size;
     const mine = alike.filter(({ from }) => from === ticket.from).length;
     if (mine >= viewsMax - taken || this.#tickets.size >= TICKETS_MAX) {
-      const why = `${taken} views of several shards are open, ${viewsMax} (viewsMax) may be, and this client uses ${mine}`;
-      throw new EraftError('ERAFT_OVERLOADED', `${why}: let a scan with snapshot end first`);
+      const why = `too many cross-shard snapshots: ${taken} are open, this client holds ${mine}, and the limit is ${viewsMax} (readSnapshotsMax)`;
+      throw new EraftError('ERAFT_OVERLOADED', `${why}. Finish a snapshot scan first`);
     }
     this.#tickets.add(ticket);
   }
 
-  /** Takes a read or scan if it names a cut. Its view is where it was pinned, wherever the shard lives by now. @throws EraftError */
+  /**
+   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. The request goes
+   * to the node that pinned the read snapshot, even if the shard has moved since.
+   *
+   * @throws EraftError
+   */
   read(frame: Uint8Array, pending: Pending): boolean {
     if (this.#tickets.size === 0 && this.#holds.isEmpty) return false;
     const { host, clock } = this.#context;
@@ -121,16 +133,17 @@ export class CutDesk {
       if (!pending.isForeign && forwards.take(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
-        `node ${node}, which keeps a part of this moment, is gone: start again`,
+        `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // The storage finds the view by the keys, and the first group is the one that every node has.
+    // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
+    // every node has.
     if (head === null) shards.first.reads.takeScan(body, false, -1, pending, null);
     else shards.first.reads.takeRead(body, { ...head, minRevision: -1 }, pending);
     return true;
   }
 
-  /** In each turn. True: an apply was asked for. */
+  /** Called in each turn. Returns whether it requested an apply. */
   afterApply(): boolean {
     return this.#holds.afterApply();
   }

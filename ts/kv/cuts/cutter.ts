@@ -1,6 +1,8 @@
-// Cuts: views of several shards, all of one moment. Any node makes them, for its own clients and backups.
+// Cross-shard snapshots: point-in-time views of several shards. Any node can coordinate one, for its clients or for a
+// backup.
 //
-//   survey.ts  who leads the shards      holds.ts  what those leaders do      cut-desk.ts  frames, and what each client holds
+// survey.ts finds the shards and their leaders. holds.ts runs the protocol steps on those leaders. cut-desk.ts handles
+// request frames and tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
 import {
   byFirst,
@@ -18,19 +20,22 @@ import type { Requester } from '../requester.js';
 import { HOLD_MS, type Holds, KEPT_MS } from './holds.js';
 import { survey } from './survey.js';
 
-/** Between attempts; it doubles. */
+/** The bounds of the exponential backoff between attempts. */
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
-/** Writes need time between cuts. So a node rests after each: twice as long as the cut took, times the nodes that make cuts. */
+/**
+ * Writes need time to run between snapshots. After each snapshot, a coordinator waits for this factor times the
+ * snapshot's duration times the number of active coordinators.
+ */
 const REST_PER_MAKER = 2;
 const REST_MS_MAX = HOLD_MS;
-/** Ids below it mean something else to a scan. */
+/** Smaller ids are reserved for the `SNAPSHOT` constants of scan requests. */
 const ID_MIN = 2;
 
-/** False: that node cannot be reached now. */
+/** Sends a request to a peer. Returns false if the peer is unreachable. */
 export type AskPeer = (frame: Uint8Array, from: Requester, to: number, deadlineMs: number) => boolean;
 
-/** Somebody who waits for the next cut. */
+/** A caller that is waiting for the next snapshot. */
 interface Wish {
   readonly shards: readonly CutShard[];
   readonly goOn: () => boolean;
@@ -39,7 +44,7 @@ interface Wish {
 }
 
 interface Made {
-  /** Who keeps the view, by group. */
+  /** The node that holds each group's read snapshot. */
   readonly nodes: ReadonlyMap<number, number>;
   users: number;
   keptAt: number;
@@ -51,7 +56,10 @@ export class Cutter {
   readonly #askPeer: AskPeer;
   readonly #made = new Map<number, Made>();
   #wishes: Wish[] = [];
-  /** Nodes that make cuts, this one included: the most that a leader has told in the last one. */
+  /**
+   * The number of active coordinators, including this node: the highest count that a leader reported for the last
+   * snapshot.
+   */
   #makers = 1;
   #isBusy = false;
   #closed: EraftError | null = null;
@@ -63,10 +71,11 @@ export class Cutter {
   }
 
   /**
-   * A cut of the shards that have these keys, at a moment during this call. Whoever gets it has to `release` it.
+   * Takes a snapshot of the shards that cover `ranges`, as of some instant during this call. The caller must `release`
+   * it.
    *
-   * @param goOn - asked before each further attempt
-   * @param onShard - told which shard it waits for; 0: none
+   * @param isWanted - Called before each retry. Returns false to give up.
+   * @param onShard - Called with the shard that is being waited for, or with zero if there is none.
    */
   async take(ranges: readonly CutRange[], goOn: () => boolean, onShard: (group: number) => void): Promise<Cut> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
@@ -93,12 +102,15 @@ export class Cutter {
     this.#tell(made.nodes.values(), { what: 'drop', id });
   }
 
-  /** Who keeps the view of this group. */
+  /** Returns the node that holds the read snapshot of `group`. */
   nodeOf(id: number, group: number): number | undefined {
     return this.#made.get(id)?.nodes.get(group);
   }
 
-  /** A shard's turn to be read may come hours after the cut. */
+  /**
+   * Renews open snapshots on their nodes, because a backup may not read a shard until hours after the snapshot was
+   * taken.
+   */
   tick(now: number): void {
     for (const [id, made] of this.#made) {
       if (now - made.keptAt < KEPT_MS / 10) continue;
@@ -112,7 +124,7 @@ export class Cutter {
     for (const { reject } of this.#wishes.splice(0)) reject(error);
   }
 
-  /** One cut at a time, for all who have come before it begins. */
+  /** Creates one snapshot at a time. All requests that were queued before it starts share it. */
   async #work(): Promise<void> {
     const { clock } = this.#context;
     this.#isBusy = true;
@@ -120,14 +132,15 @@ export class Cutter {
       const wishes: Wish[] = [];
       for (const wish of this.#wishes.splice(0)) {
         if (wish.goOn()) wishes.push(wish);
-        else wish.reject(new EraftError('ERAFT_READ_TIMEOUT', 'the shards were not read in time'));
+        else wish.reject(new EraftError('ERAFT_READ_TIMEOUT', 'timed out while waiting for a cross-shard snapshot'));
       }
       const began = clock.now();
       try {
         const id = await this.#make(unionOf(wishes), wishes.length);
         for (const { resolve } of wishes) resolve(id);
       } catch (error) {
-        // Those who have come meanwhile look again, too: a shard may have died since they did.
+        // Also fail the newly queued requests, so that they repeat discovery: a shard may have failed since their
+        // probes.
         for (const { reject } of [...wishes, ...this.#wishes.splice(0)]) reject(error);
       }
       await this.#rest(Math.min((clock.now() - began) * REST_PER_MAKER * this.#makers, REST_MS_MAX));
@@ -135,13 +148,16 @@ export class Cutter {
     this.#isBusy = false;
   }
 
-  // SAFETY: the views of a cut are the store as it was at one moment: between the last pin and the first confirmation.
-  // Claim:   at that moment each view has all that its shard has committed, and no transaction is in one view and missing in another.
-  // Why:     a view has its leader's whole log. After that moment the leader finds its log no longer, and a majority confirms that
-  //          nobody else has led. So nothing newer existed, for no reader, watcher or follower; nor has log time gone on.
-  //          No key is lent in any view: a transaction has come back to all of them, or has not been decided.
-  // Rests:   each step begins when all have answered the one before. Not on clocks: a hold that ends early makes the cut void.
-  // Checked: test/scenarios/shards/cuts.test.ts
+  // SAFETY: the read snapshots show the store at a single instant, between the last pin and the first validation.
+  // Claim:   at that instant each read snapshot contains all that its shard has committed, and no transaction is
+  //          visible in one read snapshot but missing from another.
+  // Why:     a read snapshot covers its leader's whole log. After that instant the leader checks that its log has not
+  //          grown, and a quorum confirms that there was no other leader. So no reader, watcher or follower can have
+  //          seen newer data, and log time has not advanced. No key is locked in any read snapshot, so each transaction
+  //          is either resolved in all of them or undecided.
+  // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
+  //          barrier that times out early invalidates the snapshot.
+  // Tested:  test/scenarios/shards/cuts.test.ts
   async #make(shards: readonly CutShard[], users: number): Promise<number> {
     const { clock, random } = this.#context;
     const id = ID_MIN + Math.floor(random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
@@ -160,18 +176,18 @@ export class Cutter {
     return id;
   }
 
-  /** @returns how many nodes make cuts there */
+  /** Runs one step on `node`. Returns the number of active coordinators that the node has seen. */
   async #ask(node: number, step: CutStep): Promise<number> {
     if (this.#closed !== null) throw this.#closed;
     if (node === this.#context.host.membership.id) return await this.#holds.step(step, node);
     const ask = (from: Requester): void => {
       if (!this.#askPeer(encodeCutRequest(step), from, node, HOLD_MS))
-        throw new EraftError('ERAFT_UNAVAILABLE', `node ${node}, which leads a shard, cannot be reached`);
+        throw new EraftError('ERAFT_UNAVAILABLE', `cannot take a cross-shard snapshot: node ${node}, which leads one of the shards, is unreachable`);
     };
     return await answerTo(ask, FRAME.cutReply, (body) => decodeCut(body).makers ?? 1);
   }
 
-  /** Who does not hear it lets go by itself. */
+  /** Sends a step without waiting for responses. A node that misses it drops the snapshot after a timeout. */
   #tell(nodes: Iterable<number>, step: CutStep): void {
     for (const node of new Set(nodes)) this.#ask(node, step).catch(() => undefined);
   }
@@ -181,13 +197,17 @@ export class Cutter {
   }
 }
 
-/** @throws EraftError when they have not found the same */
+/**
+ * Returns the union of the requests' shards, in key order.
+ *
+ * @throws EraftError if two requests disagree on a shard's leader or range.
+ */
 function unionOf(wishes: readonly Wish[]): CutShard[] {
   const all = new Map<number, CutShard>();
   for (const shard of wishes.flatMap(({ shards }) => shards)) {
     const { node, end } = all.get(shard.group) ?? shard;
     if (node !== shard.node || end !== shard.end)
-      throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split, or has another leader`);
+      throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split or changed its leader`);
     all.set(shard.group, shard);
   }
   return [...all.values()].sort(byFirst);

@@ -1,4 +1,5 @@
-// What a node does for a cut with the shards that it leads. cutter.ts tells the order, and why it is right.
+// Runs the steps of a cross-shard snapshot on the shards that this node leads. See cutter.ts for the order of the steps
+// and the safety argument.
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type CutShard, type CutStep, hexOf } from '../../proto/cut-frames.js';
@@ -8,19 +9,21 @@ import { answerTo } from '../answer.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 
-/** A cut that is not confirmed so long after its first step is dropped: its maker may have died. */
+/**
+ * A snapshot that is not validated this long after its first step is dropped, because its coordinator may have failed.
+ */
 export const HOLD_MS = 1_500;
-/** The same for the views of one that its maker has not asked to keep. */
+/** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
 export const KEPT_MS = 60_000;
-/** Of all makers together; each keeps to `viewsMax`. */
+/** The limit for all coordinators together. Each coordinator also applies its own `readSnapshotsMax`. */
 const CUTS_MAX = 4_096;
 
-/** A node counts as a maker of cuts for so long after its last one. */
+/** A node counts as an active coordinator for this long after it last started a snapshot. */
 const MAKER_MS = 3 * HOLD_MS;
 
 const NO_KEYS = new ReadScratch().frame(CONSISTENCY.linearizable, 0, 0);
 
-/** A shard, and the term in which it is led here. */
+/** A shard, and the term in which this node leads it. */
 interface Led {
   readonly shard: Shard;
   readonly term: number;
@@ -28,7 +31,7 @@ interface Led {
 
 interface Part extends Led {
   readonly end: string;
-  /** The last record in its view; 0: it has none yet. */
+  /** The last log index in the shard's read snapshot. Zero until it is pinned. */
   pinned: number;
 }
 
@@ -36,11 +39,11 @@ interface Hold {
   readonly parts: readonly Part[];
   readonly until: number;
   readonly timer: Timer;
-  /** Each lets something go on that waits for the cut. */
+  /** Each callback resumes work that the barrier has paused. */
   readonly ends: (() => void)[];
 }
 
-/** For something that a shard comes to as it applies its log. */
+/** A wait for a condition that becomes true as a shard applies its log. */
 interface Wait {
   readonly led: Led;
   readonly until: number;
@@ -52,12 +55,12 @@ interface Wait {
 export class Holds {
   readonly #context: KvContext;
   readonly #shards: ReadonlyMap<number, Shard>;
-  /** By cut, until it is confirmed. */
+  /** The write barriers by snapshot id. A barrier lasts until its snapshot is validated. */
   readonly #holds = new Map<number, Hold>();
-  /** Cuts that have views here, and until when. */
+  /** The expiry time of each snapshot that has read snapshots pinned on this node. */
   readonly #kept = new Map<number, number>();
   readonly #waits = new Set<Wait>();
-  /** When each node has last begun a cut here. */
+  /** The time at which each coordinator last started a snapshot on this node. */
   readonly #makers = new Map<number, number>();
 
   constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
@@ -73,7 +76,10 @@ export class Holds {
     return this.#kept.has(id);
   }
 
-  /** Holds nobody up. Resolves when the shard has shown that a cut would not wait long for it; keys whose time is over have expired then. */
+  /**
+   * Checks, without blocking writes, that the shard could join a snapshot promptly. When it resolves, keys whose TTL
+   * has passed have expired.
+   */
   async look(group: number): Promise<CutShard> {
     const { clock, host } = this.#context;
     const led = this.#led(group);
@@ -82,11 +88,12 @@ export class Holds {
     await this.#round(led);
     const until = clock.now() + HOLD_MS;
     await this.#wait(led, until, () => applier.applied >= lastIndex);
-    // Keys that are lent to a dead shard do not come back.
+    // Wait for the current transaction locks to be resolved. A lock whose coordinator is unavailable would block the
+    // drain step.
     for (let lent = this.#lentBy(group); lent.length > 0; ) {
       const { applied } = applier;
       await this.#wait(led, until, () => applier.applied > applied);
-      if (clock.now() > until) throw spoilt(group, 'has lent keys that do not come back');
+      if (clock.now() > until) throw spoilt(group, 'has transaction locks that are not being resolved');
       const still = new Set(this.#lentBy(group));
       lent = lent.filter((name) => still.has(name));
     }
@@ -94,9 +101,11 @@ export class Holds {
   }
 
   /**
-   * @param maker - the node that asks
-   * @returns how many nodes make cuts here
-   * @throws EraftError (rejects): the cut is void
+   * Runs one step of the snapshot protocol.
+   *
+   * @param coordinator - The node that sent the step.
+   * @returns The number of active coordinators that this node has seen.
+   * @throws EraftError (rejects) if the snapshot is invalid.
    */
   async step(step: CutStep, maker: number): Promise<number> {
     const { id } = step;
@@ -109,11 +118,11 @@ export class Holds {
     return this.#makers.size;
   }
 
-  /** Transactions end, and no new one gets keys. Other writes go on. */
+  /** Stops granting transaction locks, and waits until the existing ones are resolved. Other writes continue. */
   async #drain(id: number, shards: readonly CutShard[]): Promise<void> {
     const { clock } = this.#context;
     if (this.#holds.has(id) || this.#holds.size + this.#kept.size >= CUTS_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', 'too many scans with snapshot and backups are open');
+      throw new EraftError('ERAFT_OVERLOADED', `too many snapshot scans and backups are open on this node (limit: ${CUTS_MAX}). Retry later`);
     const parts = shards.map(({ group, end }) => ({ ...this.#led(group), end, pinned: 0 }));
     const timer = clock.after(HOLD_MS, () => this.#drop(id));
     const hold: Hold = { parts, until: clock.now() + HOLD_MS, timer, ends: [] };
@@ -130,7 +139,10 @@ export class Holds {
     await Promise.all(parts.map(drain));
   }
 
-  /** From here on all writes gather. None that a transaction of these shards needs: every one of them is drained. */
+  /**
+   * Pauses all writes, and pins a read snapshot once the log is applied. This cannot block a transaction, because all
+   * shards of the snapshot are drained.
+   */
   async #pin(id: number): Promise<void> {
     const { parts, ends, until } = this.#holdOf(id);
     const pin = async (part: Part): Promise<void> => {
@@ -150,7 +162,7 @@ export class Holds {
     const { parts } = this.#holdOf(id);
     const changed = parts.find(({ shard, pinned }) => shard.group.node.lastIndex !== pinned);
     this.#letGo(id);
-    if (changed !== undefined) throw spoilt(changed.shard.group.id, 'has changed meanwhile');
+    if (changed !== undefined) throw spoilt(changed.shard.group.id, 'was written to while the cross-shard snapshot was being taken');
     await Promise.all(parts.map((part) => this.#round(part)));
   }
 
@@ -171,7 +183,7 @@ export class Holds {
     for (const end of hold.ends) end();
   }
 
-  /** In each turn. True: an apply was asked for. */
+  /** Called in each turn to settle waits. Returns whether it requested an apply. */
   afterApply(): boolean {
     if (this.#waits.size === 0) return false;
     const now = this.#context.clock.now();
@@ -180,7 +192,7 @@ export class Holds {
       const { group } = wait.led.shard;
       if (!leads(wait.led)) wait.reject(deposed(group.id));
       else if (wait.isOver()) wait.resolve();
-      else if (now > wait.until) wait.reject(spoilt(group.id, 'has writes that do not come to an end'));
+      else if (now > wait.until) wait.reject(spoilt(group.id, 'did not finish its pending writes in time'));
       else {
         if (group.applier.isIdle) continue;
         group.demandApply();
@@ -210,7 +222,7 @@ export class Holds {
     await new Promise<void>((resolve, reject) => this.#waits.add({ led, until, isOver, resolve, reject }));
   }
 
-  /** Has a majority confirm that nobody else has led the shard until now. */
+  /** Confirms with a ReadIndex round that this node is still the shard's leader, in the same term. */
   async #round(led: Led): Promise<void> {
     const { id } = led.shard.group;
     const frame = new Uint8Array(NO_KEYS);
@@ -223,7 +235,7 @@ export class Holds {
     if (!leads(led)) throw deposed(id);
   }
 
-  /** The names of its loans. */
+  /** Returns the names of the transaction locks that the shard holds as a participant. */
   #lentBy(group: number): string[] {
     const loans = this.#context.machine.loans(group);
     return loans.filter(({ home }) => home !== group).map(({ name }) => hexOf(name));
@@ -243,7 +255,7 @@ export class Holds {
 
   #holdOf(id: number): Hold {
     const hold = this.#holds.get(id);
-    if (hold === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the shards took too long to agree on a moment');
+    if (hold === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the cross-shard snapshot timed out before all shards were ready');
     return hold;
   }
 }
@@ -253,4 +265,4 @@ function leads({ shard: { group }, term }: Led): boolean {
 }
 
 const spoilt = (group: number, why: string): EraftError => new EraftError('ERAFT_UNAVAILABLE', `shard ${group} ${why}`);
-const deposed = (group: number): EraftError => spoilt(group, 'has another leader');
+const deposed = (group: number): EraftError => spoilt(group, 'has changed its leader');

@@ -1,4 +1,4 @@
-// Before a cut: which shards have these keys, who leads them, and do all of them answer?
+// The first phase of a cross-shard snapshot: finds the shards that cover the keys, and probes their leaders.
 
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -18,8 +18,10 @@ import type { KvContext } from '../context.js';
 import { HOLD_MS } from './holds.js';
 
 /**
- * @param onShard - told which one has not answered yet
- * @returns them ascending, as their leaders tell
+ * Probes the leader of each shard that overlaps `ranges`.
+ *
+ * @param onShard - Called with a shard that has not responded yet.
+ * @returns The shards in key order, as their leaders describe them.
  * @throws EraftError (rejects)
  */
 export async function survey(
@@ -48,7 +50,7 @@ export async function survey(
   });
   shards.sort(byFirst);
   if (ranges.every((range) => covers(shards, range))) return shards;
-  throw new EraftError('ERAFT_UNAVAILABLE', 'a shard has split, and this node has not heard of the new one yet');
+  throw new EraftError('ERAFT_UNAVAILABLE', 'a shard has split, and the shard map of this node does not include the new shard yet');
 }
 
 function groupsOf(map: ShardMap, ranges: readonly CutRange[]): Set<number> {

@@ -1,13 +1,15 @@
-// One attempt of a home to get keys, from all groups that have them.
+// One attempt by a coordinator to lock the keys of a transaction in all shards that have them.
 //
-// All owners are asked at once, and none waits. If one refuses, all greater keys go back, and that one is waited for; then the rest is
-// asked for at once again. Whoever waits holds lesser keys alone, so no two wait for each other.
+// It try-locks all participants in parallel. On a conflict it releases the locks on all higher keys, blocks on the
+// conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower keys,
+// so the waits-for graph has no cycle.
 //
-// SAFETY: a loan that its owner has recalled is not borrowed.
-// Claim:   in the log of the home, no `borrow` takes effect behind a `release` of the same loan.
-// Why:     only this attempt gets the parcel, and it is borrowed only in the term in which the attempt began. A release of an earlier term
-//          was proposed before there was such a loan. One of this term passes `recall`: it is refused, or the parcel is dropped.
-// Checked: test/scenarios/shards/transactions.test.ts
+// SAFETY: a lock that its participant has aborted is never imported.
+// Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
+// Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began. A
+//          decide step from an earlier term was proposed before the lock existed. A decide step in this term goes
+//          through `requestAbort`, which either rejects the step or causes the read set to be dropped.
+// Tested:  test/scenarios/shards/transactions.test.ts
 import type { Timer } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
@@ -17,25 +19,28 @@ import { type LoanParts, proposesIn } from './parts.js';
 import { giveBack, type Loan } from './settle.js';
 import { type Done, parcelIn, patienceMs, send } from './steps.js';
 
-/** Beyond it keys are lent without their entries, and commands that need these are not done. */
+/**
+ * Above this size, further keys are locked without returning their values. Commands that need those values are not
+ * executed.
+ */
 const ENTRIES_BYTES_MAX = 32 * MiB;
 
 export type Held = Loan & Done;
 
-/** The keys of one group. */
+/** The transaction's keys in one shard. */
 interface Share {
   readonly group: number;
   readonly keys: string[];
   readonly held: Held[];
-  /** Of the home's own keys: they are not lent to others meanwhile. */
+  /** Set only for the coordinator's own keys. It stops other transactions from locking them during the attempt. */
   claim?: Claim;
   isComplete: boolean;
 }
 
 export interface AttemptListener {
-  /** They are to be borrowed now, within this call. */
+  /** Called when all keys are locked. The listener must propose the imports before it returns. */
   onHeld(loans: readonly Held[]): void;
-  /** Nothing is held any more. @param group - whose keys could not be had */
+  /** Called after a failed attempt has released its locks. `group` is the shard whose keys could not be locked. */
   onFailed(group: number): void;
 }
 
@@ -50,7 +55,7 @@ export class Attempt {
   #timer: Timer | undefined;
   #isOver = false;
 
-  /** @param keys - each with whether its entry is needed */
+  /** @param keys - Maps each key to whether the transaction needs its current value. */
   constructor(parts: LoanParts, keys: ReadonlyMap<string, boolean>, listener: AttemptListener) {
     this.#parts = parts;
     this.#keys = keys;
@@ -78,7 +83,10 @@ export class Attempt {
     else this.#inTurn();
   }
 
-  /** An owner wants a loan back. False: it is here, and about to be used. */
+  /**
+   * Handles a participant's request to abort the lock `name`. Returns false if this attempt holds the lock and is about
+   * to use it.
+   */
   recall(name: string): boolean {
     this.#recalled.add(name);
     return !this.#shares.some(({ held }) => held.some((loan) => loan.name === name));

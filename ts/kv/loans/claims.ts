@@ -1,17 +1,22 @@
-// Who wants which keys of a shard, in the order in which they came. It is the leader's memory alone, and decides who goes next. What is
-// allowed, the log decides.
+// The FIFO queue of requests for a shard's keys. It exists only in the leader's memory, and only decides the order in
+// which requests proceed. The replicated state machine enforces the locks.
 
-/** An empty end is behind every key. */
+/** A half-open range. An empty `end` means that it has no upper bound. */
 export type KeyRange = readonly [first: string, end: string];
 
 export class Claim {
-  /** Ascending. */
+  /** Sorted in ascending order. */
   readonly keys: readonly string[];
-  /** A loan has none. */
+  /** Always empty for a transaction lock. */
   readonly ranges: readonly KeyRange[];
-  /** It shares its keys with nobody. Requests that merely wait for loans share them with each other. */
+  /**
+   * True for a transaction lock, which conflicts with every overlapping request. Blocked reads and writes conflict only
+   * with transaction locks.
+   */
   readonly isOfLoan: boolean;
+  /** The requests that wait for this one. */
   readonly behind = new Set<Claim>();
+  /** The requests that this one waits for. */
   readonly before = new Set<Claim>();
   onTurn: () => void = () => undefined;
 
@@ -47,14 +52,18 @@ export class Claim {
 export class Claims {
   readonly #loans = new Set<Claim>();
   readonly #requests = new Set<Claim>();
-  /** Their turn has come. One after the other: each may end at once, and call the next. */
+  /**
+   * Granted requests whose callbacks have not run yet. They are called in a loop instead of recursively, because a
+   * callback may remove its request and so grant more.
+   */
   readonly #due = new Set<Claim>();
   #isCalling = false;
 
   /**
-   * Takes it in. True: it is its turn. Else `onTurn` is called when all have left that it meets.
+   * Adds a request, and returns true if it is granted immediately. Otherwise `onGranted` is called once all conflicting
+   * requests have been removed.
    *
-   * @param notBefore - it also waits for whatever this one waits for
+   * @param predecessor - The new request also waits for all blockers of this request.
    */
   enter(claim: Claim, notBefore?: Claim): boolean {
     const rivals = claim.isOfLoan ? [...this.#loans, ...this.#requests] : [...this.#loans];
@@ -66,7 +75,7 @@ export class Claims {
     return claim.before.size === 0;
   }
 
-  /** Whether it has had its turn or not. More than once is fine. */
+  /** Removes a request, whether it was granted or not. Idempotent. */
   leave(claim: Claim): void {
     if (!this.#setOf(claim).delete(claim)) return;
     this.#due.delete(claim);

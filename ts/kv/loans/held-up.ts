@@ -1,4 +1,5 @@
-// Reads and writes that the state machine has refused, as a key is lent. They are tried again when it is back, before it is lent anew.
+// Reads and writes that the state machine rejected because a key is locked. They are retried when the lock is resolved,
+// before another transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
 import { COMMAND, decodeBatchHead, decodeCommands } from '../../proto/command-batch.js';
@@ -13,7 +14,10 @@ import { Claim, type KeyRange } from './claims.js';
 import type { LoanParts } from './parts.js';
 import { statusIn } from './steps.js';
 
-/** Then its sender hears the refusal, and asks again: loans wait behind it, which may have nothing to do with the one that is stuck. */
+/**
+ * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
+ * lock would also block the unrelated transactions that are queued after it.
+ */
 const WAIT_MS_MAX = 400;
 
 interface Waiting {
@@ -26,7 +30,10 @@ interface Waiting {
 export class HeldUp {
   readonly #parts: LoanParts;
   readonly #waiting = new Map<Pending, Waiting>();
-  /** The last of each session. Those that follow it meet a gap, and wait behind it. */
+  /**
+   * The last blocked request of each session. The session's later batches are rejected with a sequence gap, and must
+   * wait for the same locks.
+   */
   readonly #sessions = new Map<number, Claim>();
 
   constructor(parts: LoanParts) {
@@ -37,9 +44,9 @@ export class HeldUp {
     return this.#waiting.size === 0;
   }
 
-  /** The request is about to be served. Keeps a copy until it is answered. */
+  /** Called before a request is served. Keeps a copy of the frame, so that it can be retried if it hits a lock. */
   watch(frame: Uint8Array, pending: Pending): void {
-    if (pending.divert !== null) return; // its second try
+    if (pending.divert !== null) return; // this is already the retry
     const copy = copyOf(frame, 0, frame.length);
     pending.divert = (answer) => this.#isHeldUp(copy, answer) && this.#wait(copy, pending, answer);
   }
@@ -61,14 +68,14 @@ export class HeldUp {
       refusal: copyOf(refusal, 0, refusal.length),
     });
     pending.fate = 'held';
-    pending.waitsFor = 'a transaction over several shards holds some of the keys';
+    pending.waitsFor = 'some of the keys are locked by a cross-shard transaction';
     pending.divert = () => {
       this.#end(pending);
       return false;
     };
     claim.onTurn = () => {
       context.again(frame, pending);
-      if (pending.isWrite) claims.leave(claim); // the log keeps the order
+      if (pending.isWrite) claims.leave(claim); // the write has been proposed, so the log now preserves its order
     };
     const isFree = claims.enter(claim, this.#sessions.get(session));
     if (session !== 0) this.#sessions.set(session, claim);

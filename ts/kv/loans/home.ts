@@ -1,4 +1,5 @@
-// The home's side: wide batches gather while the keys of those before them are fetched, and share their loans.
+// The coordinator's side of cross-shard transactions. Batches queue up while the keys of earlier batches are being
+// locked, and then share one lock attempt.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
@@ -15,7 +16,10 @@ import { type LoanParts, proposesIn } from './parts.js';
 import { giveBack, type Loan, releaseOf, settleReleased } from './settle.js';
 import { type Answer, frameOfStep, listener, patienceMs, type Step, statusIn } from './steps.js';
 
-/** An attempt that takes longer holds up only the sessions that are in it. */
+/**
+ * How long new batches wait for the current attempt. After that, a slow attempt delays only the sessions that are part
+ * of it.
+ */
 const GATHER_MS_MAX = 50;
 const RETRY_MS_MAX = 50;
 
@@ -23,12 +27,15 @@ interface Wide {
   readonly frame: Uint8Array;
   readonly pending: Pending;
   readonly session: number;
-  /** Each with whether its entry is needed; read at its first attempt. */
+  /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
   keys?: ReadonlyMap<string, boolean>;
-  /** Of its first attempt, and its next one. */
+  /** Infinity until the first attempt. */
   triedAt: number;
   dueAt: number;
-  /** The group whose keys could not be had. From then on it goes with its likes alone. */
+  /**
+   * The shard whose keys could not be locked. Once set, the batch shares attempts only with batches that the same shard
+   * blocks.
+   */
   obstacle?: number;
 }
 
@@ -36,12 +43,15 @@ export class Home {
   readonly #parts: LoanParts;
   #line: Wide[] = [];
   readonly #attempts = new Map<Attempt, readonly Wide[]>();
-  /** Others gather behind it. */
+  /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
   #newest: { readonly attempt: Attempt; readonly until: number } | undefined;
   #timer: Timer | undefined;
-  /** Names of loans that are back. They are forgotten with the next record of transactions. */
+  /** The names of resolved locks. Their forget steps are proposed together with the next transaction. */
   readonly #back = new Set<string>();
-  /** Loans on their way through the log and back. Behind a slow disk the store does not show them for a long time. */
+  /**
+   * The number of locks that are being decided and resolved. It is counted here because, with a slow disk, the store
+   * may not show them for a long time.
+   */
   #underWay = 0;
 
   constructor(parts: LoanParts) {
@@ -52,11 +62,11 @@ export class Home {
     return this.#line.length + this.#attempts.size + this.#underWay + this.#back.size === 0;
   }
 
-  /** `frame` is valid only during the call. */
+  /** Queues a cross-shard batch. `frame` is valid only during the call. */
   take(frame: Uint8Array, pending: Pending): void {
     if (this.#parts.writes.admit(frame, pending, this.#parts.gauge) === 0) return;
     const { session } = decodeBatchHead(frameBody(frame));
-    pending.waitsFor = 'the transaction has not got the keys of its other shards in time';
+    pending.waitsFor = 'the transaction timed out while locking keys in other shards';
     this.#line.push({
       frame: copyOf(frame, 0, frame.length),
       pending,
@@ -67,7 +77,7 @@ export class Home {
     this.#next();
   }
 
-  /** False: the loan is about to be used. */
+  /** Handles a participant's request to abort the lock `name`. Returns false if the lock is about to be used. */
   recall(name: string): boolean {
     return [...this.#attempts.keys()].every((attempt) => attempt.recall(name));
   }
@@ -86,7 +96,7 @@ export class Home {
     this.#back.clear();
   }
 
-  /** It leads no more: what was not proposed goes to whoever does. */
+  /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
   stop(): void {
     for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#parts.group.id);
     this.#next();
@@ -112,7 +122,7 @@ export class Home {
     });
   }
 
-  /** Takes those out of the line that go next. None passes one of its own session. */
+  /** Removes and returns the batches for the next attempt. The batches of a session stay in order. */
   #company(now: number): Wide[] {
     const behind = new Set([...this.#attempts.values()].flat().map(({ session }) => session));
     const company: Wide[] = [];
@@ -158,14 +168,18 @@ export class Home {
     attempt.begin();
   }
 
-  /** Mostly all of it is one record. Any beginning of it is sound, too: what is borrowed is settled by whoever leads next. */
+  /**
+   * Proposes the imports, the batches and the decide steps, usually in a single log entry. It is also safe if only a
+   * prefix commits, because the next leader resolves every imported lock.
+   */
   #commit(company: readonly Wide[], loans: readonly Held[]): void {
     const { context, group } = this.#parts;
     this.forget();
     for (const loan of loans) {
       group.raiseRevision(loan.revision);
       this.#propose({ kind: COMMAND.borrow, value: loan.bytes, number: group.node.term }, (answer) => {
-        if (answer === 'refused') giveBack(context, loan); // as with a full disk, which takes no release either
+        // for example on a full disk, where the decide step would fail too
+        if (answer === 'refused') giveBack(context, loan);
       });
     }
     for (const wide of company) this.#proposeWide(wide, () => this.#putBack([wide], group.id, true));
@@ -180,7 +194,10 @@ export class Home {
     }
   }
 
-  /** Those that need keys of `obstacle` try again a little later, the others at once. */
+  /**
+   * Puts batches back at the front of the queue. Those that need keys of `blockingShard` are retried after a delay, and
+   * the others immediately.
+   */
   #putBack(company: readonly Wide[], obstacle: number, needAll = false): void {
     const { context, group } = this.#parts;
     const now = context.clock.now();
@@ -200,13 +217,16 @@ export class Home {
     this.#lookSoon();
   }
 
-  /** By way of the log, which may have the answer to an earlier copy. */
+  /**
+   * Fails a batch that could not lock its keys. The batch is still proposed, because the session may hold the result of
+   * an earlier copy of it.
+   */
   #giveUp(wide: Wide, shard: number): void {
     const { context, group, writes } = this.#parts;
     const { frame, pending } = wide;
     if (pending.abandoned()) return;
     if (shard === group.id)
-      writes.take(frame, pending); // its answer tells which keys are lent
+      writes.take(frame, pending); // the result reports which keys are locked
     else
       this.#proposeWide(wide, () =>
         context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', withoutKeysOf(shard), { shard })),
@@ -225,7 +245,7 @@ export class Home {
     this.#parts.writes.take(frame, pending);
   }
 
-  /** Into this log and no other one, behind what it has been given so far. */
+  /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
   #propose(step: Step, then: (answer: Answer) => void = () => undefined): void {
     const { group, writes } = this.#parts;
     const pending = new Pending(listener(then), FRAME.write, group.id, 0, Number.POSITIVE_INFINITY);
@@ -235,5 +255,5 @@ export class Home {
 }
 
 function withoutKeysOf(shard: number): string {
-  return `the transaction needs keys of shard ${shard}, which does not answer or has lent them to one that does not. eraft status says which nodes are away`;
+  return `cannot lock keys in shard ${shard}: the shard is unavailable, or the keys are locked by a transaction whose coordinator is unavailable. Run eraft status to find unreachable nodes`;
 }

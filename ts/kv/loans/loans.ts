@@ -1,12 +1,18 @@
-// Transactions over several shards, at the leader of one of them. native/core/src/store/loans says what each step does, and why that is safe.
+// Cross-shard transactions on the leader of one shard. native/core/src/store/loans describes each step and why it is
+// safe.
 //
-//   home.ts      wide batches that wait for keys        attempt.ts   gets them             settle.ts    brings them back
-//   owner.ts     lends keys                             held-up.ts   who meets a lent key  claims.ts    whose turn it is
+// - home.ts: the coordinator, which queues cross-shard batches and proposes them.
+// - attempt.ts: acquires the locks for the coordinator.
+// - settle.ts: delivers write sets and releases the locks.
+// - owner.ts: the participant, which grants locks.
+// - held-up.ts: retries the requests that hit a locked key.
+// - claims.ts: the lock wait queue.
 //
-// SAFETY: no key stays lent, whoever dies.
-// Claim:   a loan ends soon after its owner and its home both have a leader.
-// Why:     both logs have it. Each leader looks when it begins, and as long as there are any, and settles those that stay. No client takes part.
-// Checked: test/scenarios/shards/transactions.test.ts
+// SAFETY: no key stays locked forever, whichever node fails.
+// Claim:   a lock is resolved soon after both its participant and its coordinator have a leader.
+// Why:     the lock is recorded in both logs. Each leader checks for locks at the start of its term, and periodically
+//          while any exist, and resolves the old ones. No client is involved.
+// Tested:  test/scenarios/shards/transactions.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
@@ -23,9 +29,9 @@ import type { LoanParts } from './parts.js';
 import { type Loan, settle } from './settle.js';
 
 const SWEEP_MS = 100;
-/** A loan that is older is settled by whoever sees it. */
+/** A lock older than this may be orphaned, so both its coordinator and its participant try to resolve it. */
 const OLD_MS = 400;
-/** And one that is older than this is worth an operator's look. */
+/** A lock older than this is reported in the node's status. */
 const STUCK_MS = 2_000;
 
 export class Loans {
@@ -33,12 +39,15 @@ export class Loans {
   readonly #home: Home;
   readonly #owner: Owner;
   readonly #heldUp: HeldUp;
-  /** In which it has looked for the loans of earlier leaders. */
+  /** The last term in which this replica checked for locks left by earlier leaders. */
   #term = 0;
-  /** Runs while there are loans, or were a moment ago. */
+  /** Set while locks exist, and for a short time afterwards. */
   #timer: Timer | null = null;
   #usedAt = Number.NEGATIVE_INFINITY;
-  /** By name, with when each is settled from here: never, while that is under way. */
+  /**
+   * The open locks by name. `resolveAt` is when this replica starts to resolve a lock, and is infinite while it is
+   * doing so.
+   */
   #open = new Map<string, { readonly loan: Loan; readonly since: number; dueAt: number }>();
 
   constructor(parts: Omit<LoanParts, 'claims'>) {
@@ -48,14 +57,18 @@ export class Loans {
     this.#heldUp = new HeldUp(this.#parts);
   }
 
-  /** Groups that do not give keys back. */
+  /** The coordinator shards of the locks that are stuck in this shard. */
   get awaitedHomes(): number[] {
     const { context, group } = this.#parts;
     const stuck = [...this.#open.values()].filter(({ since }) => context.clock.now() - since > STUCK_MS);
     return [...new Set(stuck.map(({ loan }) => loan.home))].filter((home) => home !== group.id);
   }
 
-  /** Any write frame, at the leader. It is valid only during the call. @throws ERAFT_BAD_REQUEST */
+  /**
+   * Handles any write frame on the leader. `frame` is valid only during the call.
+   *
+   * @throws EraftError ERAFT_BAD_REQUEST
+   */
   write(frame: Uint8Array, pending: Pending): void {
     const kind = decodeBatchKind(frameBody(frame));
     if (kind === 'plain') {
@@ -74,17 +87,24 @@ export class Loans {
     pending.isOfLoan = true;
     if (step?.kind === COMMAND.lend) this.#owner.lend(frame, pending, step);
     else if (step?.kind === COMMAND.return) this.#owner.takeBack(frame, pending, step);
-    else if (step?.kind !== COMMAND.release) throw malformed('a step that a home takes by itself');
+    else if (step?.kind !== COMMAND.release) throw malformed('a transaction step that only the coordinator itself may propose');
     else if (this.#home.recall(toLatin1(step.value))) this.#parts.writes.take(frame, pending);
     else refuse(pending);
   }
 
-  /** A request is about to be served here. Should it meet a lent key, it waits. Costs nothing in a shard without loans. */
+  /**
+   * Called before a request is served, so that it waits and retries if it hits a lock. Does nothing in a shard without
+   * recent transactions.
+   */
   watch(frame: Uint8Array, pending: Pending): void {
     if (this.#timer !== null) this.#heldUp.watch(frame, pending);
   }
 
-  /** Nothing is lent until its end. @param onDrained - called once, perhaps at once, when this replica leads and has all its keys back */
+  /**
+   * Stops granting locks until the returned pause is ended.
+   *
+   * @param onDrained - Called once, possibly synchronously, when this replica leads and none of its keys is locked.
+   */
   pause(onDrained: () => void): Pause {
     return this.#owner.pause(onDrained);
   }
@@ -93,7 +113,7 @@ export class Loans {
     this.#owner.onProposed(index, waiters);
   }
 
-  /** In each turn of the group. */
+  /** Called in each turn of the replica. */
   onApplied(): void {
     const { isCurrent, node } = this.#parts.group;
     if (!isCurrent) return;
@@ -103,7 +123,7 @@ export class Loans {
     this.#sweep(0);
   }
 
-  /** It leads no more. */
+  /** Called on loss of leadership. */
   stop(): void {
     this.#timer?.cancel();
     this.#timer = null;
@@ -120,7 +140,11 @@ export class Loans {
     });
   }
 
-  /** @param graceMs - of loans that it sees for the first time */
+  /**
+   * Reads the open locks from the state machine, and resolves those that are due.
+   *
+   * @param graceMs - How long to wait before resolving a lock that is seen for the first time.
+   */
   #sweep(graceMs: number): void {
     const { context, group } = this.#parts;
     if (!group.isCurrent || group.isStopped) return;
@@ -131,7 +155,7 @@ export class Loans {
       first: toLatin1(first),
       last: toLatin1(last),
     }));
-    // A split changes which keys a loan has here.
+    // Always store the current lock, because a split changes which of its keys are in this shard.
     const seenOf = (loan: Loan) =>
       Object.assign(this.#open.get(loan.name) ?? { since: now, dueAt: now + graceMs }, { loan });
     this.#open = new Map(open.map((loan) => [loan.name, seenOf(loan)]));
@@ -147,12 +171,12 @@ export class Loans {
     const { loan } = seen;
     const { context, group } = this.#parts;
     const isHome = loan.home === group.id;
-    // A home waits for an owner that is away, instead of filling its log with releases.
+    // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
     if (isHome && !context.isLed(context.host.atlas.shardOf(loan.first)?.group ?? 0)) return;
     seen.dueAt = Number.POSITIVE_INFINITY;
     settle(context, loan, (isBack) => {
       seen.dueAt = context.clock.now() + (isBack ? OLD_MS : 0);
-      if (isBack && isHome) this.#home.onBack(loan); // an owner knows only of its own part
+      if (isBack && isHome) this.#home.onBack(loan); // a participant knows only that its own keys are resolved
     });
   }
 }

@@ -1,4 +1,4 @@
-// The owner's side: lends keys, each loan in its turn.
+// The participant's side of cross-shard transactions. It grants locks in queue order, and resolves them.
 import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
 import { decodeParcelHead, decodeWishes, LEND } from '../../proto/loans.js';
@@ -15,11 +15,11 @@ export interface Pause {
 export class Owner {
   readonly #parts: LoanParts;
   readonly #asked = new Map<Pending, Claim>();
-  /** By name, each with an index at which the state machine has it. */
+  /** The granted locks by name. `index` is a log index at which the state machine is known to have the lock. */
   readonly #lent = new Map<string, { readonly claim: Claim; readonly index: number }>();
-  /** Each with whom to tell, until that is done. */
+  /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
   readonly #pauses = new Map<Pause, (() => void) | null>();
-  /** The last lend: until it is in a record, and that record. */
+  /** The most recent prepare step, until it is in a log entry. `#lastPrepareIndex` is then the index of that entry. */
   #gathered: Pending | null = null;
   #index = 0;
 
@@ -76,21 +76,24 @@ export class Owner {
     if (loan !== undefined) this.#parts.claims.leave(loan.claim);
   }
 
-  /** These are in the log up to `index`, or never will be. */
+  /** Called when `waiters` are in the log at or before `index`, or will never be proposed. */
   onProposed(index: number, waiters: readonly Pending[]): void {
     if (this.#gathered === null || !waiters.includes(this.#gathered)) return;
     this.#gathered = null;
     this.#index = index;
   }
 
-  /** Forgets loans that the state machine has no more, as after a split. */
+  /**
+   * Drops the locks that the state machine no longer has, for example after a split, and rejects abandoned prepare
+   * steps.
+   */
   sweep(open: ReadonlyMap<string, unknown>): void {
     const { applied } = this.#parts.group.applier;
     for (const [name, { index }] of this.#lent) if (index <= applied && !open.has(name)) this.#end(name);
     for (const pending of this.#asked.keys()) if (pending.abandoned()) refuse(pending);
   }
 
-  /** It leads no more. Those that waited are refused. */
+  /** Called on loss of leadership. Rejects the prepare steps that were still queued. */
   stop(): void {
     const asked = [...this.#asked];
     this.#asked.clear();
@@ -123,9 +126,11 @@ export class Owner {
   }
 }
 
-const TAKEN = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be had at the moment');
+const TAKEN = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be locked at the moment');
 
-/** Between nodes, and an everyday matter: it is not counted. */
+/**
+ * Rejects a transaction step. Lock conflicts between nodes are routine, so the rejection metric does not count them.
+ */
 export function refuse(pending: Pending): void {
   pending.fail(TAKEN);
 }

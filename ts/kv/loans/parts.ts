@@ -4,17 +4,17 @@ import type { Gauge, Pending } from '../pending.js';
 import type { Writes } from '../writes.js';
 import type { Claims } from './claims.js';
 
-/** What both sides of one group work with. */
+/** The dependencies that a shard's coordinator and participant share. */
 export interface LoanParts {
   readonly context: KvContext;
   readonly group: Group<Pending>;
   readonly writes: Writes;
   readonly claims: Claims;
-  /** Of requests that wait for keys, in all groups. */
+  /** The node-wide budget for requests that wait for locks. */
   readonly gauge: Gauge;
 }
 
-/** May it add to its log, and in this term? */
+/** Returns whether the replica leads in `term` and may append to its log. */
 export function proposesIn({ node, isStopped }: Group<Pending>, term = node.term): boolean {
   return node.role === 'leader' && node.term === term && node.successor === 0 && !isStopped;
 }

@@ -1,10 +1,12 @@
-// Brings a loan to its end: parcel by parcel from its home to whoever has the keys by now. Any node may do so, at any time, and more than once.
+// Resolves a transaction lock. The write set is fetched from the coordinator in chunks, and delivered to the shards
+// that now have the keys. Any node may do this, at any time and more than once.
 //
-// SAFETY: a home forgets a loan only when all its keys are back.
-// Claim:   `then(true)` means that each group with a key between `first` and `last` has committed each parcel.
-// Why:     a group takes a return only if it has the key that this names, and answers where its keys end at that very record. The next
-//          return names that key. A later split takes the changes along, and an earlier one is met on the way.
-// Checked: test/scenarios/shards/transactions.test.ts
+// SAFETY: a coordinator forgets a lock only after all its keys are resolved.
+// Claim:   `onDone(true)` means that every group with a key between `firstKey` and `lastKey` has committed every chunk.
+// Why:     a group accepts a resolve step only if it has the key that the step names, and it returns the end of its
+//          range as of that log entry. The next resolve step names that end key. A later split carries the changes into
+//          the child, and an earlier split is found by following the end keys.
+// Tested:  test/scenarios/shards/transactions.test.ts
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { COMMAND } from '../../proto/command-batch.js';
@@ -15,12 +17,12 @@ import { type Answer, type Done, parcelIn, type Step, send } from './steps.js';
 export interface Loan {
   readonly name: string;
   readonly home: number;
-  /** Its least key and its greatest. */
+  /** The smallest locked key. `lastKey` is the largest. */
   readonly first: string;
   readonly last: string;
 }
 
-/** False: a step has failed. Whoever still has the loan begins anew a little later. */
+/** Receives false if a step failed. A leader that still has the lock then retries later. */
 type Then = (isBack: boolean) => void;
 
 export function releaseOf({ name }: Loan, parcel = 0): Step {
@@ -31,7 +33,7 @@ export function settle(context: KvContext, loan: Loan, then: Then, parcel = 0): 
   send(context, loan.home, releaseOf(loan, parcel), (answer) => settleReleased(context, loan, answer, then, parcel));
 }
 
-/** Goes on from the answer to a release. */
+/** Continues to resolve a lock, given the result of a decide step. */
 export function settleReleased(context: KvContext, loan: Loan, answer: Answer, then: Then, number = 0): void {
   const parcel = parcelIn(answer);
   if (parcel === undefined) then(false);
@@ -42,7 +44,7 @@ export function settleReleased(context: KvContext, loan: Loan, answer: Answer, t
     });
 }
 
-/** For a loan that no log has borrowed, or ever will. */
+/** Releases a lock without writes. Only valid for a lock that has not been imported and never will be. */
 export function giveBack(context: KvContext, loan: Loan): void {
   deliver(context, loan, { revision: 0, bytes: emptyParcel(loan.name) }, () => undefined);
 }

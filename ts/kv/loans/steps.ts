@@ -1,4 +1,5 @@
-// One step of a loan: a write of this node to some group, and what comes of it.
+// Sends the steps of two-phase commit, and decodes their results. A step is an internal write from this node to a
+// group.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { loneCommandFrame, stampRequest } from '../../proto/command-batch.js';
@@ -22,10 +23,10 @@ export interface Done {
   readonly bytes: Uint8Array;
 }
 
-/** `refused`: it has not happened, and never will. */
+/** `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied. */
 export type Answer = Done | 'refused' | 'unknown';
 
-/** How long a step may take, and how long a transaction tries to get the keys of one shard. */
+/** Returns the timeout of a step. It is also how long a transaction tries to lock the keys of one shard. */
 export function patienceMs({ host }: KvContext): number {
   return Math.max(1_000, host.electionTimeoutMs);
 }
@@ -34,7 +35,7 @@ export function frameOfStep(group: number, { kind, key = '', ...rest }: Step): B
   return loneCommandFrame(group, kind, fromLatin1(key), rest);
 }
 
-/** To the leader of the group, wherever that is. `then` is called once, perhaps before this returns. */
+/** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
 export function send(context: KvContext, group: number, step: Step, then: (answer: Answer) => void): void {
   const frame = frameOfStep(group, step);
   stampRequest(frame, FRAME.write, 0, patienceMs(context), group);
@@ -54,13 +55,16 @@ export function answerIn(frame: Uint8Array): Answer {
       return 'refused';
     return result.leftOut ? 'unknown' : { revision: result.revision, bytes: result.copyValue() };
   } catch {
-    return 'unknown'; // no honest node answers so
+    return 'unknown'; // a malformed response, which a correct node never sends
   }
 }
 
+/** A chunk of a read set or a write set. */
 export type Parcel = Done & ReturnType<typeof decodeParcelHead>;
 
-/** What a lend or a release has answered. */
+/**
+ * Decodes the read set from a prepare step, or the write set from a decide step. Returns undefined if the step failed.
+ */
 export function parcelIn(answer: Answer): Parcel | undefined {
   try {
     return typeof answer === 'string' ? undefined : { ...answer, ...decodeParcelHead(answer.bytes) };
@@ -69,7 +73,7 @@ export function parcelIn(answer: Answer): Parcel | undefined {
   }
 }
 
-/** Of the ResultBatch in this answer; undefined: it is something else. */
+/** Returns the status of the ResultBatch in a write response, or undefined for any other frame. */
 export function statusIn(frame: Uint8Array): number | undefined {
   return frame[0] === FRAME.written ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

@@ -3,19 +3,22 @@ import type { Pending } from '../pending.js';
 import type { Reader } from '../requester.js';
 import type { Round, Scan } from './round.js';
 
-/** A read or scan of somebody who has too much to read already. `tag` 0: a scan. */
+/** A read or scan that is paused because its connection lacks send capacity. For a scan, `tag` is zero. */
 export interface Parked {
-  /** That it was asked in. */
+  /** The round in which the request arrived. */
   readonly round: Round;
   readonly pending: Pending;
   readonly body: Uint8Array;
   readonly tag: number;
   readonly scan: Scan | null;
-  /** Its answer is known to be more than a small one, or likely to. */
+  /** True if the response is known or expected to be large. */
   readonly large: boolean;
 }
 
-/** Those of one requester. Small answers do not wait behind large ones: all of HTTP is one requester. */
+/**
+ * The parked reads of one response sink. Small responses do not wait for large ones, because all HTTP clients share one
+ * sink.
+ */
 interface Lot {
   small: Parked[];
   large: Parked[];
@@ -25,7 +28,7 @@ export function hasRoom({ room = 'any' }: { readonly room?: Room }, large: boole
   return room === 'any' || (room === 'small' && !large);
 }
 
-/** Reads that wait until those who ask have read earlier answers. */
+/** Holds reads until their clients have consumed earlier responses. */
 export class ParkedReads {
   readonly #lots = new Map<Reader, Lot>();
 
@@ -40,7 +43,9 @@ export class ParkedReads {
     (parked.large ? lot.large : lot.small).push(parked);
   }
 
-  /** Takes one of each kind from each requester that is ready for it, and what nobody waits for any more. */
+  /**
+   * Removes and returns up to one small and one large read from each sink that has capacity for it or has disconnected.
+   */
   take(): Parked[] {
     const taken: Parked[] = [];
     for (const [reader, { small, large }] of this.#lots) {
@@ -51,7 +56,7 @@ export class ParkedReads {
     return taken;
   }
 
-  /** Forgets what was answered, as its deadline has passed, or has lost its asker, or what it relies on. */
+  /** Removes the reads that have timed out, whose requester has disconnected, or whose round is no longer valid. */
   sweep(forget: (parked: Parked) => void): void {
     const isLeft = (parked: Parked): boolean => {
       if (!parked.pending.abandoned() && !parked.round.isLost) return true;

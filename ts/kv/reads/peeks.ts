@@ -1,4 +1,4 @@
-// One value from memory, within the call: no frame, no turn, no I/O. For the process that the replica runs in.
+// Synchronous reads of one value from memory, without a request frame or I/O. Available only in the node's own process.
 import type { Bytes, OwnBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { PEEK } from '../../storage/index.js';
@@ -6,7 +6,7 @@ import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { stateRefusal } from './serving.js';
 
-/** undefined: there is no such key. null: that takes more than a look. */
+/** The value. Undefined if the key does not exist, and null on a cache miss, which requires an ordinary read. */
 export type Peeked = OwnBytes | undefined | null;
 
 export class Peeks {
@@ -21,14 +21,21 @@ export class Peeks {
     this.#shards = shards;
   }
 
-  /** As applied here, with all that was answered here. @throws EraftError when this replica may not answer from what it has */
+  /**
+   * Returns the locally applied value, which reflects every write that this node has acknowledged.
+   *
+   * @throws EraftError if this node must not serve reads from its local data.
+   */
   peek(key: Bytes): Peeked {
     const refusal = stateRefusal(this.#context.host);
     if (refusal !== null) throw refusal;
     return this.#look(key, false);
   }
 
-  /** As a read would answer, and counted as one. Whatever would be an error is left to that read. */
+  /**
+   * The fast path of an ordinary read, counted as a read in the metrics. Returns null instead of throwing, so that the
+   * ordinary read reports any error.
+   */
   read(key: Bytes, isLinearizable: boolean): Peeked {
     const { host, counters } = this.#context;
     if (host.isStopped || stateRefusal(host) !== null) return null;
@@ -58,7 +65,7 @@ export class Peeks {
     return length < 0 ? null : this.#value.slice(0, length);
   }
 
-  /** Valid until the next call. null: it is no key. */
+  /** Returns the key's bytes, which are valid until the next call. Returns null if the key is empty or too long. */
   #bytesOf(key: Bytes): Uint8Array | null {
     if (key.length === 0 || key.length > LIMITS.keyBytesMax) return null;
     let { length } = key;
@@ -67,7 +74,7 @@ export class Peeks {
     return length > LIMITS.keyBytesMax ? null : new Uint8Array(this.#key.buffer, 0, length);
   }
 
-  /** The state machine knows better, and says so. */
+  /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
   #shardOf(key: Uint8Array): Shard | undefined {
     const { atlas, group } = this.#context.host;
     const { shards } = atlas;
@@ -76,12 +83,13 @@ export class Peeks {
   }
 }
 
-// SAFETY: a linearizable read without a round.
-// Claim:   it sees every write that anybody has heard of.
-// Why:     the only voter of a group is its own majority: nobody else can be elected or commit. It has applied what earlier terms have
-//          left. Of its own term, others know only by an answer or by a read from here. `StateMachine.peek` has what was answered written
-//          first, or declines; so it does for a key that is lent, or that a split has taken.
-// Checked: test/embed/direct-reads.test.ts
+// SAFETY: a linearizable read without a ReadIndex round.
+// Claim:   the read sees every write that any client has observed.
+// Why:     a group's only voter is a quorum by itself, so no other replica can be elected or commit entries. It has
+//          applied the entries of earlier terms. A write of its own term can be observed only through a response or a
+//          read from this node. The state machine's cached read either reflects all acknowledged writes or reports a
+//          miss. It also reports a miss for a locked key, and for a key that a split has moved.
+// Tested:  test/embed/direct-reads.test.ts
 function isPresent({ group, expiry }: Shard): boolean {
   return (
     group.isCurrent &&

@@ -12,36 +12,45 @@ import { RevisionWaits } from './revision-waits.js';
 import { Round } from './round.js';
 import { type ReadServing, stateRefusal } from './serving.js';
 
-/** Questions to the core at once: each holds a slab. When a majority is slow, or away, reads gather behind them. */
+/**
+ * The maximum number of ReadIndex rounds in flight, each of which holds a buffer. While the quorum is slow or
+ * unreachable, further reads accumulate in one open round.
+ */
 const ROUNDS_MAX = 64;
 
-// SAFETY: a linearizable read.
-// Claim:   it sees every write that was answered before it was asked.
-// Why:     the frames of a turn share one question to the core, asked after all of them have come; the core answers with
-//          an index once a majority has confirmed this leader since the question (raft/leadership.ts). The read is made
-//          when everything up to that index is really applied, not merely handed to the apply thread. Should the leadership
-//          have ended meanwhile, the answer would still be right, as the index was; it is refused all the same, so that the
-//          argument needs nothing of what a later leader does (etcd-io/etcd#20418 is what a missing check here has cost).
-// Checked: test/kv/linearizable.test.ts.
-/** What the reads of all groups share. */
+// SAFETY: linearizable reads.
+// Claim:   a read sees every write that was acknowledged before the read was sent.
+// Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
+//          core returns an index once a quorum has confirmed this leader after the request (raft/leadership.ts). The
+//          reads run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
+//          between, the result would still be correct. The read is rejected anyway, so that the argument does not
+//          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
+// Tested:  test/kv/linearizable.test.ts
+/** The state that the read queues of all groups share. */
 export interface ReadsShared {
   readonly serving: ReadServing;
   readonly gauge: Gauge;
-  /** Those that wait by their asker's doing: for a revision, or for it to read its answers. They take no places of others. */
+  /**
+   * The budget for reads that wait because of their client: for a requested revision, or for send capacity. It is
+   * separate, so that these reads cannot crowd out others.
+   */
   readonly aside: Gauge;
-  /** These reads have something to do in the turns to come, until they are idle. */
+  /** Registers a read queue to be processed in every turn until it is idle. */
   readonly expect: (reads: Reads) => void;
 }
 
-/** Point reads and scans of one group: gathered per turn, confirmed by one round, then served (reads/serving.ts). */
+/**
+ * The point reads and scans of one group. They are batched per turn, confirmed by one ReadIndex round, and then
+ * executed (reads/serving.ts).
+ */
 export class Reads {
   readonly #shared: ReadsShared;
   readonly #context: KvContext;
   readonly #group: Group<Pending>;
-  readonly #asked = new NumberMap<Round>(); // by context: wait for their index
-  #gathering: Round | null = null; // linearizable, of this turn
-  #stale: Round | null = null; // of this turn
-  #confirmed: Round[] = []; // wait for apply, in the order of their index
+  readonly #asked = new NumberMap<Round>(); // keyed by read id
+  #gathering: Round | null = null; // the linearizable reads of this turn
+  #stale: Round | null = null; // the stale reads of this turn
+  #confirmed: Round[] = []; // waiting for apply, in index order
   readonly #waits: RevisionWaits;
   readonly #expiry: Expiry;
   readonly #meter: Meter;
@@ -56,13 +65,16 @@ export class Reads {
     this.#waits = new RevisionWaits(context, group, shared.aside);
   }
 
-  /** Is there nothing to ask, to wait for, or to give to the storage? */
+  /** True if no read is queued or waiting. */
   get isIdle(): boolean {
     const isOpen = this.#gathering !== null || this.#stale !== null;
     return !isOpen && this.#asked.size + this.#confirmed.length === 0 && this.#waits.isEmpty;
   }
 
-  /** A ReadBatch, valid only during the call. Linearizable ones see all there is, whatever their `minRevision`. */
+  /**
+   * Queues a ReadBatch. `body` is valid only during the call. Linearizable reads ignore `minRevision`, because they see
+   * all committed writes.
+   */
   takeRead(body: Uint8Array, { linearizable, minRevision, keys }: ReadHead, pending: Pending): void {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#meter.onRead(body, keys);
@@ -78,7 +90,13 @@ export class Reads {
     this.#expect();
   }
 
-  /** A ScanRequest, valid only during the call. `minRevision`: -1 for a view that was opened before. `onViewLost`: asked when no such view is here; true: it took care. */
+  /**
+   * Queues a ScanRequest. `body` is valid only during the call.
+   *
+   * @param minRevision - Pass -1 for a scan of a read snapshot that is already open.
+   * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
+   *   request.
+   */
   takeScan(
     body: Uint8Array,
     linearizable: boolean,
@@ -99,7 +117,7 @@ export class Reads {
     this.#expect();
   }
 
-  /** One question for all linearizable reads of the turn. */
+  /** Issues one ReadIndex request for all linearizable reads of this turn. */
   ask(): void {
     const round = this.#gathering;
     if (round === null || this.#asked.size >= ROUNDS_MAX || this.#expiry.holdsReads()) return;
@@ -118,7 +136,7 @@ export class Reads {
   onRead(context: number, index: number): void {
     const round = this.#asked.remove(context);
     if (round === undefined) return;
-    if (this.#gathering !== null) this.#group.wake(); // there is room for their question
+    if (this.#gathering !== null) this.#group.wake(); // the open round may have been waiting for a free slot
     round.index = index;
     this.#confirmed.push(round);
   }
@@ -129,23 +147,27 @@ export class Reads {
     if (this.#gathering !== null) this.#group.wake();
   }
 
-  /** Once per tick. */
+  /** Called once per tick. */
   sweep(): void {
     this.#waits.sweep();
   }
 
-  /** Has what may be read served, and applied what is waited for. Returns whether an apply was asked for. */
+  /**
+   * Passes the rounds that are ready to the executor, and requests an apply if reads are waiting for one. Returns
+   * whether it requested an apply.
+   */
   serve(): boolean {
     const group = this.#group;
     const { applier } = group;
     this.#serveStale();
-    // One that is lost is refused at once: a leader that has made way for its disk may never apply so far.
+    // Reject an invalid round without waiting: a leader that stepped down because of its disk may never apply the
+    // round's index.
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
       if (round.index > applier.applied && !round.isLost) break;
       this.#confirmed.shift();
       this.#shared.serving.add(round);
     }
-    // Who waits for a revision that is in no log does not keep this replica from applying in bulk.
+    // A wait for a revision that is not in the log yet must not force frequent small apply batches.
     if (this.#confirmed.length === 0 && this.#waits.least > group.lastRevision) return false;
     if (applier.isIdle) return false;
     group.demandApply();
@@ -182,7 +204,7 @@ export class Reads {
     const { frames } = gauge;
     this.#context.reject(
       pending,
-      new EraftError('ERAFT_OVERLOADED', `too many reads are waiting to be answered: ${frames}. Call again later`),
+      new EraftError('ERAFT_OVERLOADED', `too many pending reads on this node (${frames}). Retry later`),
     );
     return false;
   }

@@ -9,11 +9,14 @@ import type { KeysAsked } from '../keys-asked.js';
 import { lookFrame, NEWEST } from '../looks.js';
 import type { Gauge, Pending } from '../pending.js';
 
-/** A stale read or scan that wants more than has been applied here. */
+/** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
 interface Waiting {
   readonly pending: Pending;
   minRevision: number;
-  /** Revisions are those of a shard: one that has lost the keys by a split may never come to it. */
+  /**
+   * Detects that a split has moved the keys. Revisions are per shard, so this shard might then never reach
+   * `minRevision`.
+   */
   readonly keys: KeysAsked;
   readonly go: () => void;
 }
@@ -24,11 +27,11 @@ export class RevisionWaits {
   readonly #group: Group<Pending>;
   readonly #gauge: Gauge;
   #waiting: Waiting[] = [];
-  /** Of these, those that the leader has not been asked for. */
+  /** The waits for which no revision probe has been sent to the leader yet. */
   #unasked: Waiting[] = [];
   #isAsking = false;
   #least = Number.POSITIVE_INFINITY;
-  #place: GroupPlace | null = null; // at the last look
+  #place: GroupPlace | null = null; // as of the last `#checkWaits`
 
   constructor(context: KvContext, group: Group<Pending>, gauge: Gauge) {
     this.#context = context;
@@ -40,12 +43,15 @@ export class RevisionWaits {
     return this.#waiting.length === 0;
   }
 
-  /** The least revision that anybody waits for. */
+  /** The lowest revision that any read is waiting for. Infinity if no read is waiting. */
   get least(): number {
     return this.#least;
   }
 
-  /** The last one that can be read here; -1: there is no state yet, and nothing can be said of any key. */
+  /**
+   * The latest revision that can be read locally. It is -1 if the replica has no state yet, and so cannot serve any
+   * read.
+   */
   get revision(): number {
     const { id, applier } = this.#group;
     return applier.applied === 0 ? -1 : this.#context.machine.revision(id);
@@ -56,29 +62,29 @@ export class RevisionWaits {
     const { machine, host } = this.#context;
     const place = machine.place(this.#group.id);
     if (place !== null && !keys(place)) {
-      go(); // the keys have gone to another shard: whoever asks is told so at once, as by any read
+      go(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
     }
     if (!pending.moveTo(this.#gauge)) {
-      const why = 'too many reads wait for what this replica has not applied yet. Call again later';
+      const why = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', why));
       return;
     }
     const lacks = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
-    pending.waitsFor = `replica ${host.membership.id} has ${lacks} yet`;
+    pending.waitsFor = `node ${host.membership.id} has ${lacks} yet`;
     this.#waiting.push(waiting);
     this.#least = Math.min(this.#least, minRevision);
-    if (this.#group === host.group) return; // the only shard: all revisions are its own
+    if (this.#group === host.group) return; // the store is unsplit, so the revision cannot be from another shard
     this.#unasked.push(waiting);
     if (minRevision > this.#group.lastRevision) this.#askLeader();
   }
 
-  /** In each turn: lets those go on whose revision is there. */
+  /** Resumes the reads whose revision has been applied. Called in each turn. */
   release(): void {
     if (!this.isEmpty && this.#least <= this.revision) this.#look();
   }
 
-  /** Once per tick: forgets those that nobody waits for any more, and sends those away whose keys have gone. */
+  /** Drops abandoned reads, and resumes those whose keys have moved so that they fail. Called once per tick. */
   sweep(): void {
     if (this.isEmpty) return;
     this.#look();
@@ -96,7 +102,7 @@ export class RevisionWaits {
     const { revision } = this;
     this.#least = Number.POSITIVE_INFINITY;
     const place = this.#context.machine.place(this.#group.id);
-    // Very many may wait: their keys are compared only after a split.
+    // There may be many waits, so their keys are checked only after a split.
     const isAsBefore =
       place === null || (place.system === this.#place?.system && equalBytes(place.end, this.#place.end));
     this.#place = place;
@@ -113,10 +119,12 @@ export class RevisionWaits {
     this.#unasked = this.#unasked.filter(({ pending, minRevision }) => minRevision > revision && !pending.abandoned());
   }
 
-  // SAFETY: a read is answered below its `minRevision`. That may be of another shard, and a quiet one would never reach it.
-  // Claim:   it sees every write to its keys that was answered before it came.
-  // Why:     it waits for the revision of a linearizable read that was asked after it came, of all keys that the shard has here.
-  // Checked: test/scenarios/shards/revisions.test.ts
+  // SAFETY: a read may be served below its `minRevision`. That revision may come from another shard, and an idle shard
+  // would never reach it.
+  // Claim:   the read still sees every write to its keys that was acknowledged before it arrived.
+  // Why:     it waits for the revision returned by a linearizable probe. The probe is sent after the read arrived, and
+  //          covers all keys of the local replica.
+  // Tested:  test/scenarios/shards/revisions.test.ts
   #askLeader(): void {
     if (this.#isAsking || this.#unasked.length === 0) return;
     const { machine, host } = this.#context;
@@ -127,7 +135,7 @@ export class RevisionWaits {
       if (answer[0] === FRAME.leader) return;
       this.#isAsking = false;
       if (answer[0] === FRAME.page) this.#lower(asked, decodeScanPage(frameBody(answer)).revision);
-      else this.#unasked = this.#unasked.concat(asked); // until the next tick
+      else this.#unasked = this.#unasked.concat(asked); // retry on the next tick
     };
     this.#isAsking = true;
     this.#context.ask(lookFrame(this.#group.id, place, NEWEST, host.electionTimeoutMs), { alive: true, reply });

@@ -3,28 +3,31 @@ import { type Buffers, Slab } from '../../host/log/stage.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { Pending } from '../pending.js';
 
-/** In front of each read in the slab: length u32, tag u32. */
+/** The size of the prefix of each read in the slab: a u32 length and a u32 tag. */
 export const READ_PREFIX_BYTES = 8;
 
-/** For a page of keys, or of changes. */
+/** A request for a page of keys, or for a page of the change log. */
 export interface Scan {
   readonly pending: Pending;
   readonly body: Uint8Array;
-  /** Asked when no such view is here; true: it took care. */
+  /** Called if the scan's read snapshot is not on this node. Returns true if it has handled the request. */
   readonly onViewLost: (() => boolean) | null;
 }
 
-/** Reads of one group that one question to its core covers, in the order in which they came. `term` 0: stale ones, whoever leads. */
+/**
+ * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero holds stale reads,
+ * which do not depend on leadership.
+ */
 export class Round {
   readonly group: Group<Pending>;
-  /** { length u32, tag u32, ReadBatch, padding to 8 }*: as the storage takes it. */
+  /** The reads in the storage engine's format: a sequence of { length u32, tag u32, ReadBatch, padding to 8 bytes }. */
   readonly slab: Slab;
   readonly reads: Pending[] = [];
   readonly scans: Scan[] = [];
   term: number;
-  /** What must be applied before it is answered. */
+  /** The log index that must be applied before the reads run. */
   index = 0;
-  /** The first read that is not served yet: its place in the slab, and in `reads`. */
+  /** The slab offset of the first unserved read. `nextRead` is its position in `reads`. */
   at = 0;
   next = 0;
 
@@ -34,7 +37,7 @@ export class Round {
     this.term = term;
   }
 
-  /** Has that ended which it relies on: the replica, or its leadership? */
+  /** True if the replica has stopped, or has lost the leadership on which the round relies. */
   get isLost(): boolean {
     const { node, isStopped } = this.group;
     return isStopped || (this.term !== 0 && (node.role !== 'leader' || node.term !== this.term));
@@ -49,7 +52,7 @@ export class Round {
     this.reads.push(pending);
   }
 
-  /** Calls `each` for every read that is not served yet. */
+  /** Calls `callback` for every read that has not been served yet. */
   forEachLeft(each: (pending: Pending, tag: number) => void): void {
     const { bytes } = this.slab;
     let at = this.at;
@@ -60,7 +63,7 @@ export class Round {
   }
 }
 
-/** What a read of so many bytes takes in a slab. */
+/** Returns the space that a read with a body of `bodyBytes` occupies in a slab. */
 export function readBytes(bodyBytes: number): number {
   return READ_PREFIX_BYTES + Math.ceil(bodyBytes / 8) * 8;
 }

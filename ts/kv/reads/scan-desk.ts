@@ -14,21 +14,21 @@ const NOTHING = new Uint8Array(0);
 
 export interface ScanDeskParts {
   readonly context: KvContext;
-  /** By group. */
+  /** The local shards, by group id. */
   readonly shards: ReadonlyMap<number, Shard>;
   readonly forwards: Forwards;
   readonly viewsMax: number;
   readonly viewIdleMs: number;
 }
 
-/** Brings the pages of a scan to where its view is pinned: here, or at the leader. */
+/** Routes each page of a scan to the node that holds its read snapshot: this node or the leader. */
 export class ScanDesk {
   readonly views: Views;
   readonly #parts: ScanDeskParts;
   readonly #toLeader: ToLeader;
   readonly #tell: (frame: Uint8Array, node: number) => void;
 
-  /** @param tell - sends a frame whose answer nobody needs */
+  /** @param notifyPeer - Sends a frame to a peer, and ignores the response. */
   constructor(parts: ScanDeskParts, toLeader: ToLeader, tell: (frame: Uint8Array, node: number) => void) {
     this.#parts = parts;
     this.#toLeader = toLeader;
@@ -37,7 +37,10 @@ export class ScanDesk {
     this.views = new Views(viewsMax, viewIdleMs, context.clock, (view, group) => this.#close(view, group));
   }
 
-  /** A page of a pinned view needs no round: what it shows was settled when the view was opened, wherever that was. */
+  /**
+   * Handles a scan request. A page of an open read snapshot needs no ReadIndex round, because its contents were fixed
+   * when the snapshot was opened.
+   */
   take(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
@@ -64,13 +67,13 @@ export class ScanDesk {
     pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
   }
 
-  /** The view is not here: then the leader opened it, when the first page was forwarded. */
+  /** Handles a read snapshot that is not on this node. The leader opened it if the first page was forwarded. */
   #scanElsewhere(frame: Uint8Array, pending: Pending, { group: { node } }: Shard): boolean {
     if (node.role === 'leader' || node.leader === 0) return false;
     return this.#parts.forwards.take(frame, pending, nodeOf(node.leader));
   }
 
-  /** Here, and at the leader, which opened it if the first page was forwarded. */
+  /** Closes a read snapshot locally, and also on the leader, which opened it if the first page was forwarded. */
   #close(view: number, group: number): void {
     const { context, shards } = this.#parts;
     context.machine.closeView(view);

@@ -10,61 +10,73 @@ import { READ_PREFIX_BYTES, Round, readBytes, type Scan } from './round.js';
 
 const OUT_BYTES = 256 * 1024;
 const OUT_KEPT_BYTES_MAX = 8 * 1024 * 1024;
-/** The first answer's frame header reaches so far in front of its prefix. */
+/**
+ * The offset of the first result in the output buffer. It leaves space to write the response's frame header in place,
+ * over the result's prefix.
+ */
 const OUT_START = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
 
-/** Answers of one turn. More wait for the next, so that everything else gets its turn between them. */
+/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
 const TURN_BYTES = 4 * 1024 * 1024;
-/** The same for those who ask for much: they come behind the others, and get their turn whatever the others ask. */
+/** The per-turn budget for unparked reads, which are usually large. They are served after the other reads. */
 const LARGE_TURN_BYTES = 1024 * 1024;
-/** Reads given to the storage in one call. */
+/** The maximum number of reads in one call to the storage engine. */
 const CALL_READS_MAX = 256;
-/** Reads and scans with the read threads at once: each may answer with a whole frame. */
+/** The maximum number of reads and scans in flight on the read threads. Each may produce a full-size frame. */
 const LATER_MAX = 32;
-/** Of these, scans: the others are for reads. */
+/** The part of `ASYNC_READS_MAX` that scans may use. The remainder is reserved for point reads. */
 const SCANS_MAX = LATER_MAX / 2;
 
-/** May a replica answer from what it has? Not when its folder was emptied: what it lacks would seem never to have been. */
+/**
+ * Returns an error if this node must not serve reads from its local data. That is the case after an identity mismatch,
+ * such as a wiped data directory, where lost keys would appear never to have existed.
+ */
 export function stateRefusal(host: KvContext['host']): EraftError | null {
   return host.membership.standing === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', host.problem) : null;
 }
 
-/** A scan that may be made. */
+/** A scan whose round has been confirmed and applied. */
 interface Allowed {
   readonly round: Round;
   readonly scan: Scan;
 }
 
 /**
- * Makes the reads of all groups that may be made now, in pieces: what is asked for is small, what it answers may be large. Whoever has not read
- * its answers waits, and nobody behind it does.
+ * Executes the confirmed reads of all groups. It works in bounded steps, because a small request can produce a large
+ * response. The reads of a client that is not consuming its responses are parked, so they do not delay other clients.
  */
 export class ReadServing {
   readonly #context: KvContext;
   readonly #parked = new ParkedReads();
   readonly #aside: Gauge;
-  /** In turn, one of each requester: nobody waits behind all those of another. */
+  /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
   readonly #scans = new Map<Reader, Allowed[]>();
-  #scanning = 0; // with the read threads
-  /** With the read threads, scans included. Few; and a Set would keep them alive (base/number-map.ts). */
+  #scanning = 0; // on the read threads
+  /**
+   * The reads and scans in flight on the read threads. An array, because it is short and a Set would delay their
+   * garbage collection (see base/number-map.ts).
+   */
   readonly #later: Pending[] = [];
-  /** Of these, reads for whose answers there is room only if they are small. What was asked is kept, for the other case. */
+  /**
+   * The request bodies of in-flight reads whose sink can accept only a small response. If the response turns out to be
+   * large, the read is parked and repeated.
+   */
   readonly #doubtful = new Map<Pending, Uint8Array>();
-  readonly #greedy = new WeakSet<Reader>(); // whose last answer was no small one
-  #small = false; // there is room for no others in the run that is read next
+  readonly #greedy = new WeakSet<Reader>(); // sinks whose last response was large
+  #small = false; // the next run of reads may produce only small responses
   #due: Round[] = [];
   #unparked: Round[] = [];
   #turnBytes = TURN_BYTES;
   #largeTurnBytes = LARGE_TURN_BYTES;
   #out = new Uint8Array(OUT_BYTES);
 
-  /** @param aside - counts those that wait for their own asker to read its answers */
+  /** @param parkedBudget - The budget for reads that wait for send capacity. */
   constructor(context: KvContext, aside: Gauge) {
     this.#context = context;
     this.#aside = aside;
   }
 
-  /** A round whose reads may be made from now on. */
+  /** Queues a round whose reads may now be executed. */
   add(round: Round): void {
     this.#due.push(round);
   }
@@ -74,7 +86,7 @@ export class ReadServing {
     this.#largeTurnBytes = LARGE_TURN_BYTES;
   }
 
-  /** Some requester may be ready again. */
+  /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
   resume(): void {
     if (!this.#parked.isEmpty) this.#context.host.wake();
   }
@@ -85,10 +97,13 @@ export class ReadServing {
     const unparked = this.#unparked.length > 0;
     if (unparked) this.#unparked = this.#serveAll(this.#unparked, true);
     if (this.#scans.size > 0) this.#serveScans();
-    if ((unparked || this.#due.length > 0) && this.#later.length < LATER_MAX) this.#context.host.wake(); // else their answers do
+    // at the limit, the next completion schedules a turn instead
+    if ((unparked || this.#due.length > 0) && this.#later.length < LATER_MAX) this.#context.host.wake();
   }
 
-  /** Lets go of what was answered, as its deadline has passed, or has lost its asker, or what it relies on. */
+  /**
+   * Drops the parked reads that have timed out, whose requester has disconnected, or whose round is no longer valid.
+   */
   sweep(): void {
     this.#parked.sweep(({ tag, pending }) => {
       this.#context.host.tags.release(tag);
@@ -96,7 +111,7 @@ export class ReadServing {
     });
   }
 
-  /** What takes the answer to a read of `round`. */
+  /** Registers the callback that receives the result of a read, and returns its tag. */
   tagFor(pending: Pending, round: Round): number {
     return this.#context.host.tags.take((status, bytes, start, end) => {
       const body = this.#doubtful.size === 0 ? undefined : this.#doubtful.get(pending);
@@ -112,7 +127,7 @@ export class ReadServing {
     });
   }
 
-  /** Returns those that are not done. */
+  /** Serves rounds in order until a limit is reached. Returns the unfinished rounds. */
   #serveAll(rounds: Round[], unparked: boolean): Round[] {
     const refusal = stateRefusal(this.#context.host);
     let done = 0;
@@ -126,7 +141,10 @@ export class ReadServing {
     return rounds.slice(done);
   }
 
-  /** Takes what the storage says to a read or scan. Either has 8 bytes or more in front that are read by now, for the header. */
+  /**
+   * Sends the storage engine's result for a read or scan. The frame header is written in place, over already consumed
+   * bytes before `start`.
+   */
   answer(
     pending: Pending,
     round: Round,
@@ -140,7 +158,7 @@ export class ReadServing {
     if (status !== 0) {
       const text = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
       if (round.isLost)
-        this.#context.notLeader(pending); // the storage has nothing to say of a group that has gone
+        this.#context.notLeader(pending); // the storage error is meaningless if the replica is gone
       else this.#context.reject(pending, new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', text));
       return;
     }
@@ -148,7 +166,7 @@ export class ReadServing {
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
     if (!round.isLost) pending.reply(frame);
     else {
-      pending.onReply?.(frame, false); // a view that it has opened is nobody's
+      pending.onReply?.(frame, false); // lets the observer close a read snapshot that this scan opened
       this.#context.notLeader(pending);
     }
   }
@@ -158,12 +176,12 @@ export class ReadServing {
     if (at >= 0) this.#later.splice(at, 1);
   }
 
-  /** What a round relied on is over. */
+  /** Rejects the remaining requests of a round whose replica or leadership is gone. */
   lose(round: Round): void {
     this.fail(round, (pending) => this.#context.notLeader(pending));
   }
 
-  /** Answers what is left of a round that is not going to be read, and frees its tags. */
+  /** Fails the unserved requests of a round, and releases their tags. */
   fail(round: Round, fail: (pending: Pending) => void): void {
     round.forEachLeft((pending, tag) => {
       this.#context.host.tags.release(tag);
@@ -173,7 +191,7 @@ export class ReadServing {
     round.slab.clear();
   }
 
-  /** True: nothing of it is left. */
+  /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
   #serve(round: Round, unparked: boolean): boolean {
     while (round.next < round.reads.length) {
       const left = unparked ? this.#largeTurnBytes : this.#turnBytes;
@@ -193,10 +211,12 @@ export class ReadServing {
   #serveScans(): void {
     const refusal = stateRefusal(this.#context.host);
     for (const [reader, scans] of this.#scans) {
-      if (this.#scanning >= SCANS_MAX || this.#later.length >= LATER_MAX) return; // their answers bring us here again
+      // the next completion resumes this loop
+      if (this.#scanning >= SCANS_MAX || this.#later.length >= LATER_MAX) return;
       const next = scans.shift();
       this.#scans.delete(reader);
-      if (scans.length > 0) this.#scans.set(reader, scans); // behind the others, where this loop comes by again
+      // move the sink to the end of the map, where this loop visits it again
+      if (scans.length > 0) this.#scans.set(reader, scans);
       if (next === undefined) continue;
       const { round, scan } = next;
       if (refusal !== null) this.#context.reject(scan.pending, refusal);
@@ -205,10 +225,13 @@ export class ReadServing {
     }
   }
 
-  /** Steps over reads that nobody waits for, and those that must wait. Returns the end of the run behind them that may be read now. */
+  /**
+   * Skips leading reads that are abandoned or must be parked. Returns the slab offset at which the following run of
+   * executable reads ends.
+   */
   #ready(round: Round, unparked: boolean): number {
     const { reads, slab } = round;
-    const most = unparked ? 1 : CALL_READS_MAX; // one is likely to be large
+    const most = unparked ? 1 : CALL_READS_MAX; // an unparked read is likely to be large
     let end = round.at;
     for (let i = round.next; i < reads.length && i - round.next < most; i += 1) {
       const pending = reads[i] as Pending;
@@ -225,7 +248,7 @@ export class ReadServing {
     return end;
   }
 
-  /** The next read of the round waits for its asker, or is forgotten with it. */
+  /** Parks the round's next read, or drops it if it is abandoned. */
   #setAside(round: Round, large: boolean): void {
     const { slab } = round;
     const pending = round.reads[round.next] as Pending;
@@ -301,7 +324,7 @@ export class ReadServing {
     const { reader } = pending;
     if (!hasRoom(reader, parked.large) && !pending.moveTo(this.#aside)) {
       this.#context.host.tags.release(tag);
-      const why = 'too many reads wait for clients that do not read their answers. Call again later';
+      const why = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', why));
       return;
     }

@@ -13,8 +13,8 @@ interface Held {
 }
 
 /**
- * The pinned views that scans hold, each with its client: one that has gone needs none, and one that forgets its scans leaves
- * places for others.
+ * Tracks which client holds each read snapshot. Closes the snapshots of disconnected clients, and stops one client from
+ * using up all slots.
  */
 export class Views {
   readonly #max: number;
@@ -25,8 +25,8 @@ export class Views {
   readonly #opening = new Set<Pending>();
 
   /**
-   * @param idleMs - after which the storage lets go of a view that nobody uses
-   * @param close - releases a view, wherever it is
+   * @param idleMs - The idle time after which the storage engine releases a read snapshot.
+   * @param closeSnapshot - Releases a read snapshot, on whichever node holds it.
    */
   constructor(max: number, idleMs: number, clock: Clock, close: (view: number, group: number) => void) {
     this.#max = max;
@@ -36,37 +36,41 @@ export class Views {
   }
 
   /**
-   * Follows a scan over a pinned view. `view`: SNAPSHOT.open, or the id of an open one.
+   * Tracks a scan that uses a read snapshot.
    *
-   * @throws EraftError ERAFT_OVERLOADED: this client has as many views as are free for all others
+   * @param snapshotId - The id of an open read snapshot, or `SNAPSHOT.open` to open one.
+   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as remain free.
    */
   follow(pending: Pending, view: number): void {
-    // A replica that forwards has seen to the shares of its clients.
+    // A forwarding node has already applied this limit to its own clients.
     if (view === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.from instanceof PeerRequester)) {
       const mine = this.#heldBy(pending.from);
       const taken = this.#open.size + this.#opening.size;
       if (mine >= this.#max - taken) {
-        const why = `this client holds ${mine} of the ${taken} views that are open, and ${this.#max} (viewsMax) may be`;
-        throw new EraftError('ERAFT_OVERLOADED', `${why}: let one of its scans with snapshot end first`);
+        const why = `too many read snapshots: ${taken} are open, this client holds ${mine}, and the limit is ${this.#max} (readSnapshotsMax)`;
+        throw new EraftError('ERAFT_OVERLOADED', `${why}. Finish a snapshot scan first`);
       }
       this.#opening.add(pending);
     }
     pending.onReply = (frame, heard) => this.#onReply(pending, view, frame, heard);
   }
 
-  /** It was closed by its client. */
+  /** Stops tracking a read snapshot that its client has closed. */
   forget(view: number): void {
     this.#open.delete(view);
   }
 
-  /** Closes the views of clients that have gone, or have forgotten them. */
+  /** Closes the read snapshots that are idle, or whose clients have disconnected. */
   sweep(): void {
     const now = this.#clock.now();
     for (const pending of this.#opening) if (pending.abandoned()) this.#opening.delete(pending);
     this.#closeAll(({ from, usedAt }) => !from.alive || now - usedAt > this.#idleMs);
   }
 
-  /** Somebody else leads the group: replicas that forwarded here ask there from now on, also to close what is here. */
+  /**
+   * Closes the read snapshots that were opened for forwarding nodes. Called on loss of leadership, because those nodes
+   * will send further requests, including close requests, to the new leader.
+   */
   leaveToOthers(group: number): void {
     this.#closeAll((held) => held.group === group && held.from instanceof PeerRequester);
   }
@@ -92,6 +96,6 @@ export class Views {
     const { more, snapshot } = decodeScanPage(frameBody(frame));
     if (!more) this.#open.delete(asked);
     else if (heard) this.#open.set(snapshot, { group: pending.group, from: pending.from, usedAt: this.#clock.now() });
-    else if (asked === SNAPSHOT.open) this.#close(snapshot, pending.group); // nobody knows of it
+    else if (asked === SNAPSHOT.open) this.#close(snapshot, pending.group); // the client never received its id
   }
 }

@@ -5,19 +5,22 @@ import type { Requester } from '../requester.js';
 import type { Forwards } from './forwards.js';
 import { WaitingForLeader } from './waiting.js';
 
-/** Requests for groups that have no replica here: passed on to one that has, or kept until there is one that can be reached. */
+/**
+ * Routes requests for groups that have no replica on this node. It forwards them to a node with a replica, or queues
+ * them until such a node is reachable.
+ */
 export class Elsewhere {
   readonly #context: KvContext;
   readonly #forwards: Forwards;
   readonly #gauge: Gauge;
   readonly #addressOf: (node: number) => string;
   readonly #waiting = new Map<number, WaitingForLeader>();
-  /** Which node each requester was told to lead a group. */
+  /** The last leader hint that was sent to each requester, by group. */
   readonly #told = new WeakMap<Requester, Map<number, number>>();
 
   /**
-   * @param gauge - of all requests that wait for a leader
-   * @param addressOf - where clients reach a node; '': not known
+   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param addressOf - Returns a node's client address, or an empty string if it is unknown.
    */
   constructor(context: KvContext, forwards: Forwards, gauge: Gauge, addressOf: (node: number) => string) {
     this.#context = context;
@@ -32,12 +35,16 @@ export class Elsewhere {
       return;
     }
     const waiting = this.#waiting.get(pending.group) ?? new WaitingForLeader(this.#context, this.#gauge);
-    if (waiting.isEmpty && this.#passOn(frame, pending)) return; // else behind those that came before
+    if (waiting.isEmpty && this.#passOn(frame, pending)) return; // never overtake queued requests
     this.#waiting.set(pending.group, waiting);
     waiting.take(frame, pending);
   }
 
-  /** At each tick: tries each that waits once. @param again - takes what can be reached by now; the rest comes back by `take` */
+  /**
+   * Retries the queued requests of groups that have become reachable. Called on each tick.
+   *
+   * @param reroute - Routes a request again. If it still cannot be forwarded, it returns to the queue through `route`.
+   */
   look(again: (frame: Uint8Array, pending: Pending) => void): void {
     for (const [group, waiting] of [...this.#waiting]) {
       waiting.sweep();
@@ -53,7 +60,7 @@ export class Elsewhere {
     return true;
   }
 
-  /** Once: a client goes there itself. */
+  /** Sends a leader hint, once per target, so that the client can connect to that node directly. */
   #tell({ from, group }: Pending, holder: number): void {
     const told = this.#told.get(from) ?? new Map<number, number>();
     const address = this.#addressOf(holder);
@@ -62,7 +69,10 @@ export class Elsewhere {
     from.reply(encodeLeader({ id: holder, address }, '', group));
   }
 
-  /** Who leads it, else another one of its nodes, if any can be reached. */
+  /**
+   * Returns the group's leader if it is reachable, and otherwise any reachable node with a replica. Returns zero if
+   * there is none.
+   */
   #holderOf(group: number): number {
     const { host, network } = this.#context;
     const { leader = 0, nodes = [] } = host.atlas.find(group) ?? {};

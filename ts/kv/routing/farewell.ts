@@ -1,13 +1,19 @@
 import type { ReplicaId } from '../../raft/messages.js';
 
-/** Somebody who is away is not waited for any longer. */
+/** The redirect target changes this often, so that clients do not get stuck on an unreachable member. */
 const TURN_MS = 250;
 
-/** Where a replica that was removed sends its clients. It hears of no leader any more, but any member knows more than it does. */
+/**
+ * Chooses the member to which a removed node redirects its clients. A removed node no longer learns the leader, so it
+ * rotates through the members.
+ */
 export class Farewell {
   #since = Number.NEGATIVE_INFINITY;
 
-  /** @param heir - whom it asked to lead after it; 0: nobody */
+  /**
+   * @param transferee - The node to which this node transferred leadership, which is tried first. Zero if there is
+   *   none.
+   */
   next(now: number, members: readonly ReplicaId[], heir: ReplicaId): ReplicaId {
     if (this.#since === Number.NEGATIVE_INFINITY) this.#since = now;
     const others = members.filter((id) => id !== heir);

@@ -13,16 +13,16 @@ interface Forwarded {
 }
 
 /**
- * Requests passed on to the leader, as they came. One is passed on at most once: when nothing is heard of it, whether it
- * was done is not known here, and a write is never done twice for the sake of an answer.
+ * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
+ * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
  *
- * SAFETY: answers to requests that an earlier process of this replica forwarded.
- * Claim:   an answer reaches the request that it is for, or nobody.
- * Why:     requests are numbered from a random place in 2^52 on, so this process waits for no number that an earlier one has
- *          used. A number is forgotten when its connection breaks.
- * Rests:   the network connects two processes, not two replicas (`NetworkHost.onConnected`): a leader's answer to a process
- *          that is gone is dropped there already.
- * Checked: test/kv/former-life.test.ts.
+ * SAFETY: responses to requests that this node forwarded before a restart.
+ * Claim:   a response reaches the request that it belongs to, or is dropped.
+ * Why:     request ids start at a random point in a range of 2^52, so this process does not reuse the ids of an earlier
+ *          process. An id is discarded when its connection breaks.
+ * Assumes: a peer connection belongs to a pair of processes, not a pair of node ids, so the network layer already drops
+ *          a response to a process that has exited.
+ * Tested:  test/kv/former-life.test.ts
  */
 export class Forwards {
   readonly #context: KvContext;
@@ -36,17 +36,20 @@ export class Forwards {
     this.#next = firstNumber(context.random);
   }
 
-  /** Without watches: nobody is to wait for their end. */
+  /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
   get count(): number {
     return this.#pending.size - this.#watches.size;
   }
 
-  /** False: `to` cannot take it now; nothing was sent. `frame` is copied. */
+  /**
+   * Forwards a copy of `frame`, or rejects the request if too many are in flight. Returns false if `target` is
+   * unreachable or its queue is full, in which case the request is untouched.
+   */
   take(frame: Uint8Array, pending: Pending, to: ReplicaId): boolean {
     const { network, host, clock, limits, counters } = this.#context;
     if (this.#pending.size >= this.#sweepAt) this.#sweep();
     if (this.#pending.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
-      const message = `${this.#pending.size} requests are forwarded and not answered already`;
+      const message = `too many forwarded requests are waiting for a response (${this.#pending.size}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
@@ -65,21 +68,21 @@ export class Forwards {
     return true;
   }
 
-  /** The answer is a client frame that carries the client's own request number: it goes on as it is. */
+  /** Relays a response unchanged. It is a client frame that already carries the client's request id. */
   onAnswer(from: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { request } = decodeForward(head);
     const forwarded = this.#pending.get(request);
-    if (forwarded?.to !== from) return; // given up meanwhile
+    if (forwarded?.to !== from) return; // the request has been abandoned
     this.#forget(request);
     forwarded.pending.reply(frame);
   }
 
-  /** What was on its way to or from `id` may be lost. */
+  /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
   onDisconnected(id: ReplicaId): void {
     for (const [request, { pending, to }] of this.#pending.entries()) {
       if (to !== id || !this.#pending.has(request)) continue;
       this.#forget(request);
-      const lost = `the connection to replica ${id} was lost with the request on its way`;
+      const lost = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(
         pending,
         new EraftError(pending.isInDoubt ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', lost),
@@ -87,7 +90,6 @@ export class Forwards {
     }
   }
 
-  /** Once per tick. */
   tick(): void {
     if (this.#pending.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
   }
@@ -97,7 +99,7 @@ export class Forwards {
     this.#watches.delete(request);
   }
 
-  /** Forgets those whose deadline has passed: their answers may have been lost. */
+  /** Removes abandoned requests, whose responses may never arrive. */
   #sweep(): void {
     for (const request of this.#pending.keysWhere(({ pending }) => pending.abandoned())) this.#forget(request);
     this.#sweepAt = Math.max(1024, 2 * this.#pending.size);

@@ -9,11 +9,14 @@ import type { Pending } from '../pending.js';
 export interface GreetingOptions {
   readonly replica: ReplicaId;
   readonly version: string;
-  /** Write frames, and as many read frames, that one connection may have unanswered; part of the welcome. */
+  /**
+   * The maximum number of outstanding write frames, and separately of read frames, per connection. Sent in the Welcome
+   * frame.
+   */
   readonly inflightBatchesMax: number;
 }
 
-/** How long a hello waits for a cluster that has not formed; then the client may try another replica. */
+/** How long a Hello waits for the cluster to form. It is then rejected, so that the client can try another node. */
 const PATIENCE_MS = 1_000;
 
 interface Early {
@@ -23,8 +26,8 @@ interface Early {
 }
 
 /**
- * Answers hellos. Those that come before the cluster has an id wait for it: a client that did not know it would not notice when
- * it meets another cluster at the same addresses later.
+ * Handles the client handshake. A Hello that arrives before the cluster has an id waits for it, because a client
+ * without the id could not detect a different cluster at the same addresses later.
  */
 export class Greetings {
   readonly #options: GreetingOptions;
@@ -34,7 +37,7 @@ export class Greetings {
   #early: Early[] = [];
   #waiting: (() => void)[] = [];
 
-  /** @param whyNot - why the cluster has not formed, for those who have waited in vain */
+  /** @param notFormedReason - Explains why the cluster has not formed, for timeout errors. */
   constructor(
     options: GreetingOptions,
     context: KvContext,
@@ -55,7 +58,10 @@ export class Greetings {
     else this.#answer(hello, pending);
   }
 
-  /** Has the record applied that names the cluster, if it is there. True: that was asked for. */
+  /**
+   * Requests an apply while the cluster id is unknown, because the entry that sets it may already be committed. Returns
+   * whether it requested one.
+   */
   demandCluster(): boolean {
     const { membership, group } = this.#context.host;
     if (membership.cluster !== '' || group.applier.isIdle) return false;
@@ -68,7 +74,7 @@ export class Greetings {
     this.sweep();
   }
 
-  /** Answers those that have waited for the id, or for too long. */
+  /** Responds to the waiting Hellos once the cluster has an id, and rejects those that have timed out. */
   sweep(): void {
     if (this.#early.length + this.#waiting.length === 0) return;
     const { clock, host } = this.#context;
@@ -107,21 +113,24 @@ export class Greetings {
   }
 }
 
-/** Holds a client's hello against what this replica is. @throws EraftError ERAFT_VERSION, ERAFT_WRONG_CLUSTER */
+/**
+ * Checks that the client's protocol version and cluster id match this node.
+ *
+ * @throws EraftError ERAFT_VERSION, ERAFT_WRONG_CLUSTER
+ */
 function checkHello({ versionMin, versionMax, cluster }: Hello, clusterId: string): void {
   if (versionMin > PROTOCOL_VERSION_MAX || versionMax < PROTOCOL_VERSION_MIN) {
     const range = `${versionMin} to ${versionMax}`;
     throw new EraftError(
       'ERAFT_VERSION',
-      `the client speaks protocol version ${range}, this replica ${PROTOCOL_VERSION_MAX}: update the older one`,
+      `the client supports protocol versions ${range}, but this node uses version ${PROTOCOL_VERSION_MAX}. Upgrade the older side`,
     );
   }
   if (cluster !== '' && cluster !== clusterId) {
-    throw new EraftError('ERAFT_WRONG_CLUSTER', `this replica belongs to cluster ${clusterId}, not ${cluster}`);
+    throw new EraftError('ERAFT_WRONG_CLUSTER', `this node belongs to cluster ${clusterId}, not ${cluster}`);
   }
 }
 
-/** The whole Welcome frame. */
 function welcomeFrame(options: GreetingOptions, cluster: string, hello: Hello): Uint8Array {
   const { replica, version, inflightBatchesMax } = options;
   return encodeWelcome({

@@ -6,22 +6,22 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { Requester } from '../requester.js';
 
 export interface LeaderHint {
-  /** The node; 0: none is known. */
+  /** The leader's node id. Zero if no leader is known. */
   readonly id: ReplicaId;
-  /** Where clients reach it; '' while that is not known. */
+  /** The leader's client address. Empty if it is unknown. */
   readonly address: string;
-  /** This replica was removed, and names somebody who knows more. */
+  /** True if this node has been removed from the cluster. The hint then names a member that may not be the leader. */
   readonly removed?: boolean;
 }
 
 export type LeaderListener = (leader: LeaderHint, endpoints: string) => void;
 
-/** Who leads a group, where clients find it, and who has been told. */
+/** Holds the current leader hint of one group, and sends it to clients and listeners. */
 export class LeaderHints {
   readonly #replica: ReplicaId;
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
-  #told = new WeakSet<Requester>(); // of the leader of now
+  #told = new WeakSet<Requester>(); // the requesters that have received the current hint
   #leader: LeaderHint = { id: 0, address: '' };
   #endpoints = '';
 
@@ -34,7 +34,7 @@ export class LeaderHints {
     return this.#leader;
   }
 
-  /** Where clients reach the members: host:port,… */
+  /** The client addresses of the members, as a comma-separated list of `host:port`. */
   get endpoints(): string {
     return this.#endpoints;
   }
@@ -44,7 +44,7 @@ export class LeaderHints {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Returns whether somebody else leads now. */
+  /** Updates the hint and notifies the listeners. Returns whether there is a new leader. */
   set(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
     const before = this.#leader.id;
@@ -57,7 +57,9 @@ export class LeaderHints {
     return id !== before && id !== 0;
   }
 
-  /** Tells a requester once where the leader is: a client goes there. */
+  /**
+   * Sends the current hint to a requester that has not received it yet, so that the client can connect to the leader.
+   */
   tell(from: Requester): void {
     if (this.#leader.address === '' || this.#told.has(from) || !from.alive) return;
     this.#told.add(from);
@@ -69,11 +71,11 @@ export class LeaderHints {
   }
 }
 
-/** Not applied, and where to go instead. @param here - this node */
+/** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
 export function notLeader(leader: LeaderHint, here: ReplicaId, group: number): EraftError {
   const { id } = leader;
   const of = group === DEFAULT_GROUP ? '' : ` of shard ${group}`;
-  const message = id === 0 ? `there is no leader${of}` : `replica ${id} is the leader${of}`;
+  const message = id === 0 ? `there is no leader${of}` : `node ${id} is the leader${of}`;
   const elsewhere = id !== 0 && id !== here;
   return new EraftError('ERAFT_NOT_LEADER', message, elsewhere ? { leader } : {});
 }

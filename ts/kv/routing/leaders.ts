@@ -9,11 +9,10 @@ import { type LeaderHints, notLeader } from './leader-hints.js';
 import { whyNoLeader } from './no-leader.js';
 
 interface LeadersOptions extends Pick<KvContext, 'host' | 'network' | 'clock' | 'counters'> {
-  /** This node. */
   readonly replica: number;
 }
 
-/** Which leaders this node reaches, and where it sends clients that want one. */
+/** Tracks which leaders this node can reach, and keeps the leader hints for clients up to date. */
 export class Leaders {
   readonly #o: LeadersOptions;
   readonly #shards: LocalShards;
@@ -26,35 +25,35 @@ export class Leaders {
     this.#shards = shards;
   }
 
-  /** Who leads the first group, which all nodes belong to. */
+  /** The leader hints of the meta group, to which all nodes belong. */
   get ofCluster(): LeaderHints {
     return this.#shards.first.hints;
   }
 
-  /** Shards go on without a leader of the first group. */
+  /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
   get isAnyReached(): boolean {
     const { atlas, group: first } = this.#o.host;
     const { id } = this.ofCluster.leader;
-    // A node may hear its leader, and not be heard.
+    // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#o.replica || this.#o.network.connected(id)) return true;
     return atlas.shards.some(({ group, leader }) => leader !== 0 && group !== first.id);
   }
 
-  /** Why the first group has none. */
+  /** Explains why the meta group has no leader. */
   get whyNone(): string {
-    return whyNoLeader(this.#o, this.#o.host.group) ?? 'there is a leader now';
+    return whyNoLeader(this.#o, this.#o.host.group) ?? 'a leader has just been elected';
   }
 
-  /** Is the shard of this key one of several, and without a leader? */
+  /** Returns whether the store is split and the shard of `key` has no known leader. */
   isLeaderless(key: Bytes): boolean {
     const { atlas } = this.#o.host;
     return atlas.shards.length > 1 && atlas.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
   }
 
-  /** Calls `listener` whenever `isAnyReached` may have changed. Returns how to stop that. */
+  /** Calls `listener` whenever `canReachAnyLeader` may have changed. Returns a function that unsubscribes. */
   listen(listener: () => void): () => void {
     const stop = this.ofCluster.listen(listener);
-    this.#atTick.add(listener); // for those of shards
+    this.#atTick.add(listener); // shard leaders are polled on each tick
     return () => {
       stop();
       this.#atTick.delete(listener);
@@ -67,7 +66,10 @@ export class Leaders {
     if (this.#o.host.standing === 'removed') this.lookUp(this.#shards.first);
   }
 
-  /** Who leads a group without a replica here is known by what nodes tell each other. */
+  /**
+   * Returns the ERAFT_NOT_LEADER error for a group. If the group has no local replica, the hint comes from the shard
+   * map.
+   */
   notLeader(group: number): EraftError {
     const shard = this.#shards.all.get(group);
     if (shard !== undefined) return shard.hints.notLeader();
@@ -75,7 +77,7 @@ export class Leaders {
     return notLeader({ id, address: this.addressOf(id) }, this.#o.replica, group);
   }
 
-  /** Brings its hints up to date. */
+  /** Recomputes the shard's leader hint and endpoints. */
   lookUp({ group, hints }: Shard): void {
     const { membership, standing } = this.#o.host;
     const heir = nodeOf(group.node.heir);
@@ -89,7 +91,10 @@ export class Leaders {
     if (hints.set(hint, endpoints)) this.#o.counters.leaderChanges++;
   }
 
-  /** An embedded replica begins and stops to serve clients while it runs. */
+  /**
+   * Refreshes all hints if a client address has changed. An embedded node can start or stop serving clients at any
+   * time.
+   */
   followAddresses(): void {
     const addresses = this.#o.host.membership.ids.map((member) => this.addressOf(member)).join();
     if (addresses === this.#addresses) return;
@@ -97,7 +102,7 @@ export class Leaders {
     for (const shard of this.#shards.all.values()) this.lookUp(shard);
   }
 
-  /** Where clients reach a replica; '': not known. */
+  /** Returns a node's client address, or an empty string if it is unknown. */
   addressOf(id: number): string {
     return this.#o.host.clientAddressOf(id);
   }

@@ -3,15 +3,17 @@ import { neighbourOf } from '../../proto/frame.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
 
-// SAFETY: requests that are refused without a look at the log, as their shard has split since their sender has seen the map.
-// Claim:   nobody waits for a group that has lost its majority, only to hear that the keys are in a healthy one.
-// Why:     any node refuses, when the request comes and as long as it keeps it. It has a newer map for the sender then.
-// Not:     who owns a key. The log decides that, for whatever gets past here. And the refusal is about this copy alone: a write
-//          that may have been applied before names no neighbour.
-// Checked: test/scenarios/shards/old-maps.test.ts
-/** Refuses a request that was sent by an old map. False: it was not, as far as this node knows. */
+// SAFETY: a request is rejected without consulting the log if its shard has split since the sender read the shard map.
+// Claim:   a request does not wait for a group that has lost its quorum when its keys have moved to a healthy group.
+// Why:     every node makes this check, when the request arrives and repeatedly while it is queued. A node that rejects
+//          the request has a newer shard map to give to the sender.
+// Limits: this does not decide which shard owns a key. The log does that for requests that pass this check. The
+// rejection applies only to this copy of the request, so a write that may already have been applied omits the neighbour
+// shard id that this check compares.
+// Tested:  test/scenarios/shards/old-maps.test.ts
+/** Rejects a request that was routed with an outdated shard map. Returns false if the route matches this node's map. */
 export function refuseMisdirected(context: KvContext, frame: Uint8Array, pending: Pending): boolean {
   if (!context.host.atlas.hasSplit(pending.group, neighbourOf(frame))) return false;
-  context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split: ask for the map`));
+  context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split. Refresh the shard map`));
   return true;
 }

@@ -11,7 +11,10 @@ interface Around {
   readonly replica: ReplicaId;
 }
 
-/** Why this replica knows no leader of a group, for whoever waits for one; undefined while it knows one. */
+/**
+ * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
+ * known.
+ */
 export function whyNoLeader(
   around: Around,
   { id: group, node }: Pick<Group<Pending>, 'id' | 'node'>,
@@ -19,7 +22,7 @@ export function whyNoLeader(
   const { host, network, replica } = around;
   const { leader, conf } = node;
   if (leader !== 0) return undefined;
-  if (host.problem !== '') return `there is no leader here: ${host.problem}`;
+  if (host.problem !== '') return `this node has no leader: ${host.problem}`;
   const isThere = (id: ReplicaId): boolean => nodeOf(id) === replica || network.connected(nodeOf(id));
   const away = conf.electors.filter((id) => !isThere(id)).map(nodeOf);
   const missing = away.map((id) => named(id, around)).join(' and ');
@@ -30,32 +33,32 @@ export function whyNoLeader(
     const what = isFirst ? 'there is no leader' : `shard ${group} has no leader`;
     const rescue =
       host.atlas.find(group)?.system === true
-        ? 'eraft backup while the shards are served, then eraft restore'
-        : 'eraft recover';
+        ? 'run eraft backup while the shards are still available, then eraft restore'
+        : 'run eraft recover';
     const advice = isFirst
-      ? `Start them. Only if most are lost for good: ${rescue}`
-      : 'Start them. Other shards go on without them';
-    return `${what}: ${majority} of ${length} replicas must reach each other, but this one cannot reach ${missing}. ${advice}`;
+      ? `Start the unreachable nodes. Only if a majority is permanently lost, ${rescue}`
+      : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
+    return `${what}: a quorum needs ${majority} of ${length} nodes, but this node cannot reach ${missing}. ${advice}`;
   }
   if (host.membership.standing === 'blank' && away.length > 0) {
-    return `there is no leader yet: a new cluster begins when all its replicas run, but this one cannot reach ${missing}`;
+    return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${missing}`;
   }
-  if (away.length === 0) return 'there is no leader yet: the replicas are choosing one';
-  return `there is no leader here: the replicas are choosing one, or it is out of reach. This one cannot reach ${missing}`;
+  if (away.length === 0) return 'there is no leader yet: an election is in progress';
+  return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${missing}`;
 }
 
-/** The same of a shard that has no replica here, by what other nodes have told. */
+/** Like `explainNoLeader`, for a shard that has no local replica. Uses the shard map. */
 export function whyNoneElsewhere(around: Around, group: number): string | undefined {
   const { leader = 0, nodes = [] } = around.host.atlas.find(group) ?? {};
   if (leader !== 0) return undefined;
   const away = nodes.filter((id) => id !== around.replica && !around.network.connected(id));
-  if (away.length === 0) return `no leader of shard ${group} is known here`;
+  if (away.length === 0) return `this node does not know the leader of shard ${group}`;
   const missing = away.map((id) => named(id, around)).join(' and ');
-  return `shard ${group} has no leader: this node cannot reach ${missing}. Start them. Other shards go on without them`;
+  return `shard ${group} has no leader: this node cannot reach ${missing}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
 function named(id: ReplicaId, { host }: Around): string {
   const { ms, ever } = host.awayFor(id);
-  const since = ever ? `away for ${Math.round(ms / 1_000)} s` : 'not reached since this replica started';
-  return `replica ${id} (${host.peers.get(id)?.trouble?.why ?? host.membership.addressOf(id)}; ${since})`;
+  const since = ever ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
+  return `node ${id} (${host.peers.get(id)?.trouble?.why ?? host.membership.addressOf(id)}; ${since})`;
 }

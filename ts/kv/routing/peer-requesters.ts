@@ -1,4 +1,4 @@
-// The other end of forwards.ts: those whose requests another node has passed on to this one.
+// The receiving side of forwards.ts: requesters that represent the requests which a peer has forwarded to this node.
 import { MiB } from '../../base/limits.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../../base/room.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
@@ -6,7 +6,9 @@ import { copyOf } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
 import type { Reader, Requester } from '../requester.js';
 
-/** Answers that wait for a peer to take them: Raft's messages wait behind them. */
+/**
+ * Above this many queued bytes, only small responses are sent to a peer, because Raft messages share the same queue.
+ */
 const UNSENT_BYTES_MAX = 4 * MiB;
 
 export class PeerRequesters {
@@ -14,13 +16,13 @@ export class PeerRequesters {
   readonly #onRoom: () => void;
   readonly #readers = new Map<number, PeerReader>();
 
-  /** @param onRoom - a large answer has left */
+  /** @param onCapacity - Called when a large response has been sent, which frees send capacity. */
   constructor(context: KvContext, onRoom: () => void) {
     this.#context = context;
     this.#onRoom = onRoom;
   }
 
-  /** @param request - the number that `node` has given it */
+  /** @param forwardId - The id that `node` assigned to the forwarded request. */
   requester(node: number, request: number): Requester {
     const reader = this.#readers.get(node) ?? new PeerReader(this.#context, node, this.#onRoom);
     this.#readers.set(node, reader);
@@ -28,7 +30,7 @@ export class PeerRequesters {
   }
 }
 
-/** A node takes the answers to all that it has passed on, over one connection. */
+/** The sink for all requests that one peer has forwarded. Their responses share one connection. */
 class PeerReader implements Reader {
   readonly node: number;
   readonly #context: KvContext;
@@ -57,7 +59,7 @@ class PeerReader implements Reader {
   }
 }
 
-/** Of one request. */
+/** The requester of one forwarded request. */
 export class PeerRequester implements Requester {
   readonly reader: PeerReader;
   readonly #request: number;

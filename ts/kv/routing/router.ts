@@ -30,7 +30,7 @@ import type { Greetings } from './greeting.js';
 import { refuseMisdirected } from './misdirected.js';
 import { ToLeader } from './to-leader.js';
 
-/** Where frames may go. */
+/** The handlers to which the router dispatches frames. */
 export interface RouterParts extends ScanDeskParts {
   readonly host: Host<Pending>;
   readonly greetings: Greetings;
@@ -45,7 +45,7 @@ export interface RouterParts extends ScanDeskParts {
   readonly users: UserDesk;
 }
 
-/** Frames about the cluster, whichever group they name. */
+/** The frame kinds that concern the whole cluster. They go to the meta group, whatever group their header names. */
 const OF_CLUSTER: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
@@ -53,12 +53,12 @@ const OF_CLUSTER: ReadonlySet<number> = new Set([
 const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
-/** Brings each client frame to whoever answers it: here, at the leader, or later. */
+/** Routes each client frame to a local handler, to the leader, or to a queue. */
 export class Router {
   readonly #parts: RouterParts;
   readonly #toLeader: ToLeader;
   readonly #scans: ScanDesk;
-  readonly #direct = new WeakSet<Requester>(); // who send nothing but what is for a leader
+  readonly #direct = new WeakSet<Requester>(); // clients that send only to leaders and do not want forwarding
   #closed: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(parts: RouterParts) {
@@ -67,17 +67,21 @@ export class Router {
     this.#scans = new ScanDesk(parts, this.#toLeader, (frame, to) => this.askPeer(frame, NOBODY, to));
   }
 
-  /** Whatever comes from now on is answered with `error`. */
+  /** Rejects all future requests with the error that `makeError` returns. */
   close(error: (inDoubt: boolean) => EraftError): void {
     this.#closed = error;
   }
 
-  /** @throws EraftError once it is closed */
+  /** @throws EraftError if the router is closed. */
   demandOpen(): void {
     if (this.#closed !== null) throw this.#closed(false);
   }
 
-  /** A frame that a client has sent to this replica. @param isOwn - the node itself asks */
+  /**
+   * Handles a frame from a client.
+   *
+   * @param isInternal - True if this node itself sent the frame, which allows transaction steps.
+   */
   take(frame: Uint8Array, from: Requester, isOwn = false): void {
     let header: FrameHeader;
     try {
@@ -85,13 +89,13 @@ export class Router {
         const details = { bytes: frame.length, bytesMax: LIMITS.clientFrameBytesMax };
         throw new EraftError(
           'ERAFT_FRAME_TOO_LARGE',
-          `the message has ${frame.length} bytes; the limit is ${details.bytesMax}`,
+          `the request has ${frame.length} bytes, but the limit is ${details.bytesMax}`,
           details,
         );
       }
       header = readFrameHeader(frame);
       if (header.kind === FRAME.write && !isOwn && decodeBatchKind(frameBody(frame)) === 'loan')
-        throw malformed('loans are a matter between nodes');
+        throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
       const request = frame.length >= 12 ? requestOf(frame) : 0;
       from.reply(encodeError(asEraftError(error), this.#parts.host.group.id, request));
@@ -102,12 +106,15 @@ export class Router {
     this.#route(frame, header, pending);
   }
 
-  /** What comes from there is for a leader alone. */
+  /**
+   * Marks a client that connects to leaders directly. Its requests are rejected instead of forwarded if this node is
+   * not the leader.
+   */
   takeDirectly(from: Requester): void {
     this.#direct.add(from);
   }
 
-  /** One that another replica has passed on. */
+  /** Handles a frame that a peer has forwarded. */
   takeForwarded(frame: Uint8Array, from: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
     const pending = this.#pending(from, header, deadlineMs);
@@ -115,37 +122,37 @@ export class Router {
     this.#route(frame, header, pending);
   }
 
-  /** One that has waited here. */
+  /** Routes a request again after it has waited on this node. */
   again(frame: Uint8Array, pending: Pending): void {
     pending.waitsFor = null;
     pending.discharge();
     if (!pending.abandoned()) this.#route(frame, readFrameHeader(frame), pending);
   }
 
-  /** Role or leader have changed. */
+  /** Called when a replica's role or leader has changed. */
   onRole(shard: Shard): void {
     if (shard.group.node.role !== 'leader') this.#scans.views.leaveToOthers(shard.group.id);
     this.releaseWaiting(shard);
   }
 
-  /** At each tick: what no node could take that has its group. */
+  /** Retries the queued requests for shards that have no local replica. Called on each tick. */
   lookElsewhere(): void {
     this.#parts.elsewhere.look((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 
-  /** Views of clients that have gone end. */
+  /** Closes the read snapshots that are idle, or whose clients have disconnected. */
   sweepViews(): void {
     this.#scans.views.sweep();
   }
 
-  /** Those that waited for a leader, now that there is one. */
+  /** Routes the requests that were waiting for a leader, if the shard now has one. */
   releaseWaiting({ group, waiting }: Shard): void {
     const { leader, successor } = group.node;
     if (waiting.isEmpty || leader === 0 || successor !== 0) return;
     waiting.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 
-  /** Asks another replica. False: it cannot be reached now. */
+  /** Sends a request to a peer. Returns false if the peer is unreachable. */
   askPeer(frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs = 1_000): boolean {
     const pending = this.#pending(from, readFrameHeader(frame), deadlineMs);
     return this.#parts.forwards.take(frame, pending, to);
@@ -166,7 +173,7 @@ export class Router {
       if (this.#parts.cuts.read(frame, pending)) return;
       const first = host.group.id;
       const shard = shards.get(OF_CLUSTER.has(header.kind) ? first : header.group);
-      // One that waits for its first data knows nothing.
+      // A replica that is still waiting for its initial data cannot serve requests.
       const isHere = shard !== undefined && (shard.group.id === first || shard.group.applier.applied > 0);
       if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isHere ? shard : undefined);
@@ -178,7 +185,10 @@ export class Router {
     }
   }
 
-  /** To a node that has the group. Whoever passes something on knows one that has it, or had it a moment ago: it is to look again. */
+  /**
+   * Routes a request to a node that has a replica of the group. A leader-only request is rejected instead, so that its
+   * sender refreshes its route.
+   */
   #toOthers(frame: Uint8Array, pending: Pending): void {
     if (pending.isForeign) this.#parts.context.notLeader(pending);
     else this.#parts.elsewhere.take(frame, pending);
@@ -232,12 +242,15 @@ export class Router {
     const body = frameBody(frame);
     const head = decodeReadHead(body);
     shard.loans.watch(frame, pending);
-    if (head.ofCut) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'this node does not keep that moment: read again');
+    if (head.ofCut) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the cross-shard snapshot is no longer open on this node. Retry the read');
     if (head.linearizable) this.#toLeader.pass(frame, pending, shard, () => shard.reads.takeRead(body, head, pending));
     else shard.reads.takeRead(body, head, pending);
   }
 
-  /** Only a look is passed on: any other request would seem to be that of a node then. */
+  /**
+   * Forwards only probe requests. A forwarded request appears to come from a peer, so forwarding the others would let a
+   * client reach the peer-only steps.
+   */
   #onCut(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
     const request = decodeCutRequest(frameBody(frame));
     const take = (): void => this.#parts.cuts.take(request, pending);
@@ -246,7 +259,10 @@ export class Router {
     else this.#toLeader.pass(frame, pending, shard, take);
   }
 
-  /** Any replica of the group serves it whose disk works. A cursor of another cluster may name one that nobody has. */
+  /**
+   * Any replica with a working disk can serve a watch. The cluster id is checked first, because a cursor from another
+   * cluster may name a group that does not exist.
+   */
   #onWatch(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
     const { cluster } = this.#parts.host.membership;
@@ -254,14 +270,16 @@ export class Router {
     if (request.cluster !== '' && request.cluster !== cluster)
       throw new EraftError(
         'ERAFT_HISTORY_LOST',
-        'the cursor is of another cluster, or from before a restore: watch anew',
+        'the cursor belongs to another cluster, or predates a restore. Start a new watch',
       );
     if (shard === undefined) this.#toOthers(frame, pending);
     else if (shard.feed.isStuck) this.#toLeader.pass(frame, pending, shard, () => shard.feed.take(request, pending));
     else shard.feed.take(request, pending);
   }
 
-  /** To the node that makes the backup: clients change their connection meanwhile. */
+  /**
+   * Routes a backup request to the node that is producing the backup, because a client may switch nodes between parts.
+   */
   #onBackup(frame: Uint8Array, pending: Pending): void {
     const request = decodeBackupRequest(frameBody(frame));
     const { host, backups, forwards } = this.#parts;
@@ -269,7 +287,7 @@ export class Router {
     else if (pending.isForeign || !forwards.take(frame, pending, request.replica)) {
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
-        `replica ${request.replica}, which makes the backup, cannot be reached`,
+        `node ${request.replica}, which is producing the backup, is unreachable`,
       );
     }
   }
@@ -286,7 +304,7 @@ export class Router {
     }
   }
 
-  /** Time for others to answer, so that this replica can answer, too. */
+  /** Returns half of the request's remaining time, so that this node can still respond if a peer times out. */
   #halfOf(pending: Pending): number {
     return Math.max(1, (pending.deadline - this.#parts.context.clock.now()) / 2);
   }

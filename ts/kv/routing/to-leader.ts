@@ -7,13 +7,13 @@ import type { Shard } from '../shard.js';
 import type { Forwards } from './forwards.js';
 import { PeerRequester } from './peer-requesters.js';
 
-// SAFETY: requests that were forwarded to a replica that no longer leads.
-// Claim:   none goes round in circles.
-// Why:     such a request is refused, as its sender may know no better than we do. Only a replica that has handed its leadership
-//          over in the term before this one passes it on, to who leads this term. So each further step is one of a later term.
-//          And what a node without a replica sends is passed on once more, by one that has a replica.
-// Checked: test/kv/hand-over.test.ts
-/** The way of a request to the leader of a group that has a replica here. */
+// SAFETY: requests that were forwarded to a replica that is no longer the leader.
+// Claim:   a request is never forwarded in a cycle.
+// Why:     such a request is normally rejected. There are two exceptions. A replica that transferred its leadership in
+//          the previous term forwards it to the leader of the current term, so each further hop is in a later term. A
+//          request from a node without a replica is forwarded once more, by a node that has one.
+// Tested:  test/kv/hand-over.test.ts
+/** Brings a request to the leader of a group that has a local replica. */
 export class ToLeader {
   readonly #context: KvContext;
   readonly #forwards: Forwards;
@@ -23,11 +23,14 @@ export class ToLeader {
     this.#forwards = forwards;
   }
 
-  /** Here if we lead; to the leader if there is one that can be reached; else later, as while somebody takes over from us. */
+  /**
+   * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
+   * during a leadership transfer, the request is queued.
+   */
   pass(frame: Uint8Array, pending: Pending, { group, waiting, hints }: Shard, here: () => void): void {
     const { node } = group;
     const foreign = pending.isForeign;
-    const waits = !foreign && !waiting.isEmpty; // behind those that came before
+    const waits = !foreign && !waiting.isEmpty; // never overtake queued requests
     if (waits || node.successor !== 0) waiting.take(frame, pending);
     else if (node.role === 'leader') here();
     else if (foreign && !this.#reachesHeir(group) && !isOfStranger(group, pending)) this.#context.notLeader(pending);
@@ -36,13 +39,18 @@ export class ToLeader {
     } else waiting.take(frame, pending);
   }
 
-  /** Has it handed over to one that it can reach? If not, the asker's other ways are better than waiting here. */
+  /**
+   * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
+   * node instead of waiting here.
+   */
   #reachesHeir({ node }: Group<Pending>): boolean {
     return node.hasHandedOver && this.#context.network.connected(nodeOf(node.leader || node.heir));
   }
 }
 
-/** Was it passed on by a node that has no replica of the group, and cannot know who leads it? */
+/**
+ * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
+ */
 function isOfStranger({ conf }: Group<Pending>, { from }: Pending): boolean {
   return from instanceof PeerRequester && replicaAt(conf, from.reader.node) === 0;
 }

@@ -9,7 +9,7 @@ interface Kept {
   readonly pending: Pending;
 }
 
-/** Requests that need a leader of their group while none is known, or none can be reached; in the order in which they came. */
+/** A FIFO queue of requests that wait until their group has a known and reachable leader. */
 export class WaitingForLeader {
   readonly #gauge: Gauge;
   readonly #context: KvContext;
@@ -18,8 +18,9 @@ export class WaitingForLeader {
   readonly #expect: () => void;
 
   /**
-   * @param gauge - of those of all groups
-   * @param expect - there is something to sweep and to release, until it is empty
+   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param onEnqueue - Called when a request is queued. The owner must then call `sweep` and `release` periodically
+   *   until the queue is empty.
    */
   constructor(context: KvContext, gauge: Gauge, expect: () => void = () => undefined) {
     this.#context = context;
@@ -31,10 +32,10 @@ export class WaitingForLeader {
     return this.#frames.length === 0;
   }
 
-  /** `frame` is copied. */
+  /** Queues a copy of `frame`, or rejects the request if the budget is exhausted. */
   take(frame: Uint8Array, pending: Pending): void {
     if (!this.#gauge.admits(frame.length)) {
-      const message = 'no leader is known, and many requests wait for one already';
+      const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
       this.#context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
       return;
     }
@@ -43,13 +44,16 @@ export class WaitingForLeader {
     this.#expect();
   }
 
-  /** Gives all that is still waited for to `dispatch`, in order; when that puts one back, the rest stays behind it. */
+  /**
+   * Passes the pending requests to `dispatch` in order. If `dispatch` queues one again, the remaining requests stay
+   * queued after it.
+   */
   release(dispatch: (frame: Uint8Array, pending: Pending) => void): void {
     const frames = this.#frames;
     this.#frames = [];
     for (const [i, { frame, pending }] of frames.entries()) {
       if (pending.abandoned()) continue;
-      pending.discharge(); // or it would take the place of itself when it is put back
+      pending.discharge(); // otherwise its own charge could stop it from being queued again
       dispatch(frame, pending);
       if (this.#frames.length === 0) continue;
       this.#frames = this.#frames.concat(frames.slice(i + 1));
@@ -57,7 +61,7 @@ export class WaitingForLeader {
     }
   }
 
-  /** Forgets what has no reason to wait any more: its deadline has passed, the asker has gone, or its shard has split. */
+  /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
   sweep(): void {
     const isOpen = ({ pending }: Kept): boolean => !pending.abandoned();
     for (const { frame, pending } of this.#frames.filter(isOpen)) refuseMisdirected(this.#context, frame, pending);

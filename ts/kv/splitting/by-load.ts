@@ -1,13 +1,19 @@
 import type { Meter, Span } from './meter.js';
 import { FAR, middleOf, type Verdict } from './middle.js';
 
-/** A load is over its limit for so many periods: one finds that out, one chooses a boundary, and one tries it. */
+/**
+ * The number of periods for which the load must exceed the limit: one to detect it, one to choose a split key, and one
+ * to verify that key.
+ */
 export const PERIODS = 3;
 const SAMPLE_MIN = 16;
-/** Of all operations. A transaction over two shards costs as much as several within one. */
+/**
+ * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
+ * single-shard ones.
+ */
 const CROSSING_MAX = 0.1;
 
-/** The load of one shard, period by period. */
+/** Measures one shard's load in periods, and decides whether and where to split it. */
 export class ByLoad {
   readonly #meter: Meter;
   readonly #has: (key: string) => boolean;
@@ -15,7 +21,7 @@ export class ByLoad {
   #operations: number;
   #earlier: readonly Span[] = [];
 
-  /** @param has - is this a key of the shard? */
+  /** @param containsKey - Returns whether a key belongs to the shard. */
   constructor(meter: Meter, has: (key: string) => boolean, now: number) {
     this.#meter = meter;
     this.#has = has;
@@ -24,18 +30,21 @@ export class ByLoad {
     meter.take();
   }
 
-  /** When this period began. */
   get since(): number {
     return this.#since;
   }
 
-  /** Ends the period. null: the load is not over the limit, or not for long. */
+  /**
+   * Ends the current period. Returns null if the load is within `limit` operations per second, or has not exceeded it
+   * for long enough.
+   */
   judge(now: number, limit: number): Verdict | null {
     const count = this.#meter.operations - this.#operations;
     const isOver = 1_000 * count > limit * (now - this.#since);
     const earlier = this.#earlier;
     const later = this.#meter.take().flatMap((span) => {
-      const [least, greatest = least] = [span.least, span.greatest].filter(this.#has); // a transaction may reach into other shards
+      // a transaction may include keys of other shards
+      const [least, greatest = least] = [span.least, span.greatest].filter(this.#has);
       return least === undefined || greatest === undefined ? [] : { least, greatest };
     });
     this.#since = now;
@@ -47,21 +56,24 @@ export class ByLoad {
   }
 }
 
-/** A boundary is chosen by one sample, and must part the next one too: any load has a middle in hindsight. */
+/**
+ * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. A single sample always
+ * has a median, even if the hot range moves.
+ */
 function verdictOf(earlier: readonly Span[], later: readonly Span[]): Verdict {
   const keys = earlier.flatMap(({ least, greatest }) => [least, greatest]).sort();
   const key = middleOf(keys.map((each) => ({ key: each, weight: 1 })));
   if (key === undefined)
     return {
-      why: 'most of the load is on one key, or one range that is scanned. Spread it over several keys; if it is mostly read, read it stale',
+      why: 'most of the load is on one key or one scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
     };
   const below = later.filter(({ greatest }) => greatest < key).length / later.length;
   const above = later.filter(({ least }) => least >= key).length / later.length;
   if (1 - below - above > CROSSING_MAX)
-    return { why: 'many transactions would need both halves. Give keys that change together one prefix' };
+    return { why: 'many transactions would span both halves. Give keys that change together a common prefix' };
   if (Math.abs(below - above) > 2 * FAR)
     return {
-      why: 'the load moves along the keys, so one half would get all of it. Do not begin keys with a time or a counter',
+      why: 'the hot range moves through the key space, so one half would receive all of the load. Do not start keys with a timestamp or a counter',
     };
   return { key };
 }

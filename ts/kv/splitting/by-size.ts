@@ -5,37 +5,41 @@ import type { KvContext } from '../context.js';
 import type { Meter } from './meter.js';
 import { middleOf, type Verdict, type Weighted } from './middle.js';
 
-/** So much may be in memory alone, where the estimate does not see it. With smaller limits the estimate decides nothing. */
+/**
+ * The amount of data that may be in memtables, where RocksDB's size estimate does not see it. If the size limit is
+ * smaller, the estimate never rules out a scan.
+ */
 const UNSEEN_BYTES = 64 * MiB;
-/** These three are parts of the limit. Between two keys that are noted: */
+/** The distance between candidate split keys, as a fraction of the size limit. */
 const STEP = 1 / 64;
-/** No more is read: a far larger shard gives off one piece after the other. */
+/** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
 const READ_MAX = 1.5;
-/** At least so much is written before a shard is read again. */
+/** A shard is scanned again only after it has grown by at least this fraction of the size limit. */
 const GROWTH_MIN = 1 / 4;
-/** After a stretch of keys, times as long as it took. */
+/** After each span of keys, the scan sleeps for this multiple of the time that the span took. */
 const REST = 3;
 const REST_MS_MAX = 100;
 
-/** RocksDB's estimate, and what the meter has counted. */
+/** RocksDB's size estimate, and the written bytes that the load meter has counted. */
 interface Signs {
   readonly estimate: number;
   readonly written: number;
 }
 
-// SAFETY: shards are never joined, and the estimate of their size counts dead data until a compaction comes by.
-// Claim:   no shard is split for data that was deleted, replaced or expired when it was looked at.
-// Why:     the estimate only says when to look. Then keys and values are counted, and that alone decides.
-// Checked: test/scenarios/shards/by-themselves.test.ts
-/** The size of one shard. */
+// SAFETY: shards are never merged, and the size estimate includes dead data until RocksDB compacts it.
+// Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
+//          measured.
+// Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
+// Tested:  test/scenarios/shards/by-themselves.test.ts
+/** Measures one shard's size, and decides whether and where to split it. */
 export class BySize {
   readonly #context: KvContext;
   readonly #group: number;
   readonly #meter: Meter;
   readonly #limit: number;
-  /** As of the last two looks. What was counted since the earlier one may not be applied yet. */
+  /** The values at the last two checks. Writes that were counted after the earlier check may not be applied yet. */
   #signs: readonly [Signs, Signs];
-  /** It is worth reading when one of these is reached. */
+  /** A new scan is due when either indicator reaches its value here. */
   #due: Signs = { estimate: 0, written: 0 };
 
   constructor(context: KvContext, group: number, meter: Meter, limit: number) {
@@ -47,7 +51,10 @@ export class BySize {
     this.#signs = [none, none];
   }
 
-  /** `known`: not enough has changed since it was read. */
+  /**
+   * Returns `small` if the shard is clearly within the limit, `known` if it has changed too little since the last scan,
+   * and `due` if it needs a scan.
+   */
   look(estimate: number): 'small' | 'known' | 'due' {
     const written = this.#meter.writtenBytes;
     this.#signs = [this.#signs[1], { estimate, written }];
@@ -55,7 +62,10 @@ export class BySize {
     return written >= this.#due.written || estimate >= this.#due.estimate ? 'due' : 'known';
   }
 
-  /** Reads the shard on the read threads, with rests. null: it is within the limit, or nobody wants to know any more. */
+  /**
+   * Scans the shard on the read threads, with throttling. Returns null if the shard is within the limit, or if
+   * `isWanted` returns false.
+   */
   async judge(start: string, isWanted: () => boolean): Promise<Verdict | null> {
     const [{ written }, { estimate }] = this.#signs;
     const step = Math.ceil(STEP * this.#limit);
@@ -75,16 +85,19 @@ export class BySize {
     if (key !== undefined) return { key };
     const growth = Math.max(this.#limit - bytes, GROWTH_MIN * this.#limit);
     this.#due = { written: written + growth, estimate: estimate + growth + UNSEEN_BYTES };
-    return isOver ? { why: 'one value is more than half of the limit. Raise the limit' } : null;
+    return isOver ? { why: 'a single value is larger than half of the size limit. Raise the limit' } : null;
   }
 
-  /** The last key of the stretch that begins at `first`, and the bytes of all. null: there is no key. */
+  /**
+   * Scans about `bytes` bytes from `first`. Returns the last key and the exact size of that span, or null if no key is
+   * left.
+   */
   #weigh(first: string, bytes: number): Promise<Weighted | null> {
     const { host, machine, clock } = this.#context;
     const began = clock.now();
     return new Promise((resolve, reject) => {
       const tag = host.tags.take((status, slab, start, end) => {
-        if (status !== 0) return reject(new EraftError('ERAFT_UNAVAILABLE', 'its keys cannot be read now'));
+        if (status !== 0) return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
         const answer = Buffer.from(slab.subarray(start, end));
         const stretch = end === start ? null : { weight: answer.readUInt32LE(0), key: toLatin1(answer.subarray(4)) };
         clock.after(Math.min(REST * (clock.now() - began), REST_MS_MAX), () => resolve(stretch));

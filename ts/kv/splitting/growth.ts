@@ -11,10 +11,13 @@ import { ByLoad, PERIODS } from './by-load.js';
 import { BySize } from './by-size.js';
 import type { Verdict } from './middle.js';
 
-/** Then it is read again all the same: it may have shrunk. */
+/** After this many rejected split requests the shard is scanned again anyway, because it may have shrunk. */
 const REFUSALS_MAX = 100;
 
-/** What a leader knows of the size and load of its shard. It holds for one term, one range and one choice of limits. */
+/**
+ * Tracks the size and load of one shard on its leader, and requests splits. It is valid for one term, one key range and
+ * one set of split limits.
+ */
 export class Growth {
   readonly #context: KvContext;
   readonly #shard: Shard;
@@ -25,7 +28,9 @@ export class Growth {
   readonly #load: ByLoad;
   readonly #size: BySize | null;
   readonly #unsplit = new Map<Excess['by'], Unsplit>();
-  /** When a split by size was not granted, unless one may be by now. */
+  /**
+   * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
+   */
   #refusedAt: number | null = null;
   #refusals = 0;
 
@@ -62,20 +67,23 @@ export class Growth {
     await this.#follow({ by: 'load', limit }, this.#load.judge(now, limit));
   }
 
-  /** Returns whether it is time to `weigh`. */
+  /** Returns whether `scanSize` should run. */
   lookAtSize(now: number, estimate: number): boolean {
     const found = this.#size?.look(estimate);
     if (found === 'small') this.#unsplit.delete('size');
     return found === 'due' && (this.#refusedAt === null || now - this.#refusedAt >= this.#periodMs);
   }
 
-  /** May take minutes. So after a refusal it is first asked whether that would be in vain. */
+  /**
+   * Measures the shard, and requests a split if it is too large. The scan may take minutes, so after a rejection this
+   * first checks whether the controller would allow a split now.
+   */
   async weigh(): Promise<void> {
     const limit = this.#limits.size;
     if (this.#size === null || limit === null || !this.holds) return;
     const excess = { by: 'size', limit } as const;
     const why = this.#refusedAt === null || ++this.#refusals % REFUSALS_MAX === 0 ? '' : await this.#ask(excess, '');
-    this.#refusedAt = this.#context.clock.now(); // also if it cannot be read
+    this.#refusedAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
     if (why !== '' && !this.#unsplit.has('size')) return;
     const verdict = why === '' ? await this.#size.judge(this.#start, () => this.holds) : { why };
     await this.#follow(excess, verdict);
@@ -93,7 +101,11 @@ export class Growth {
     else this.#unsplit.set(excess.by, { shard: this.#shard.group.id, ...excess, why });
   }
 
-  /** @param key - '': only whether it would be granted @returns why not; '': it is */
+  /**
+   * Requests a split at `key` from the placement controller. An empty key only checks whether a split would be allowed.
+   *
+   * @returns The reason for a rejection, or an empty string on success.
+   */
   async #ask(excess: Excess, key: string): Promise<string> {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
@@ -107,7 +119,7 @@ export class Growth {
       if (!EraftError.is(error)) throw error;
       return error.code === 'ERAFT_BAD_REQUEST'
         ? error.message
-        : `the last attempt has failed (${error.code}). It is tried again`;
+        : `the last split attempt failed (${error.code}) and will be retried`;
     }
   }
 }

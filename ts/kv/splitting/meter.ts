@@ -7,25 +7,28 @@ import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 
-/** The least and the greatest key of one operation. */
+/** The smallest and the largest key of one operation. */
 export interface Span {
   readonly least: string;
   readonly greatest: string;
 }
 
-/** The keys of each operation in a request. */
+/** Returns the keys of each operation in a request. */
 type Operations = (request: Uint8Array) => readonly (readonly Uint8Array[])[];
 
 const SAMPLES = 200;
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** Counts what the leader of a shard is asked: an addition for each frame. Keys are looked at only in the few frames of a sample. */
+/**
+ * Counts the operations that a shard's leader receives, at the cost of one addition per frame. Keys are decoded only
+ * for the few frames that are sampled.
+ */
 export class Meter {
   operations = 0;
   writtenBytes = 0;
   readonly #random: Random;
   readonly #sample: Span[] = [];
-  /** In operations. */
+  /** The value of `operations` at which the next operation is sampled. */
   #nextAt = NEVER;
   #stride = 0;
 
@@ -46,13 +49,13 @@ export class Meter {
     this.#count(1, body, ofScan);
   }
 
-  /** Begins a sample of so many operations to come. */
+  /** Starts a sample that is spread over the next `expectedOperations` operations. */
   sample(expected: number): void {
     this.#stride = expected / SAMPLES;
     this.#nextAt = this.operations;
   }
 
-  /** Ends it. */
+  /** Stops sampling, and returns the sample. */
   take(): readonly Span[] {
     this.#nextAt = NEVER;
     return this.#sample.splice(0);
@@ -64,13 +67,13 @@ export class Meter {
     try {
       this.#draw(operationsOf(request));
     } catch (error) {
-      if (!EraftError.is(error)) throw error; // who serves a malformed request refuses it
+      if (!EraftError.is(error)) throw error; // a malformed request is rejected later, by its handler
     }
   }
 
   #draw(operations: ReturnType<Operations>): void {
     for (let drawn = 0; this.#nextAt < this.operations && drawn < Math.min(SAMPLES, operations.length); drawn++) {
-      this.#nextAt += 2 * this.#stride * this.#random(); // unevenly, as a load may have a rhythm
+      this.#nextAt += 2 * this.#stride * this.#random(); // a random interval avoids aliasing with a periodic load
       const keys = operations[Math.floor(this.#random() * operations.length)] ?? [];
       if (keys.length > 0) this.#sample.push({ least: outermost(keys, -1), greatest: outermost(keys, 1) });
     }

@@ -3,20 +3,21 @@ export interface Weighted {
   readonly weight: number;
 }
 
-/** What comes of a shard that is over a limit. */
+/** The decision for a shard that exceeds a limit: a split key, or the reason why it cannot be split. */
 export type Verdict = { readonly key: string } | { readonly why: string };
 
-/** How far a boundary may be from the middle, of 1: if possible, and at most. */
+/** The preferred and the maximum distance of a split key from the median, as fractions of the total weight. */
 const NEAR = 0.1;
 export const FAR = 0.25;
 
 /**
- * The shortest boundary near the middle, with keys on both sides; undefined: one key weighs too much.
+ * Returns the shortest split key near the weighted median that has keys on both sides. Returns undefined if a single
+ * key has too much of the weight.
  *
- * Every user learns it. It is what all keys near the middle begin with, and one byte more. So it tells little of any one of them, and
- * falls between two prefixes rather than within one.
+ * Split keys are visible to all users. The result is the common prefix of the keys near the median plus one byte, so it
+ * reveals little about any key, and tends to fall between prefixes instead of inside one.
  *
- * @param keys - ascending, none empty
+ * @param keys - Non-empty keys in ascending order.
  */
 export function middleOf(keys: readonly Weighted[]): string | undefined {
   const total = keys.reduce((sum, { weight }) => sum + weight, 0);

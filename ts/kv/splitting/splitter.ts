@@ -1,23 +1,29 @@
-// Shards split by themselves. Who leads one measures it, finds a boundary, and asks the controller, which may object (ts/cluster/split-rules.ts).
+// Automatic shard splitting. A shard's leader measures it, chooses a split key, and requests the split from the
+// placement controller, which may reject it (ts/cluster/split-rules.ts).
 //
-//   growth.ts   one shard           by-size.ts, by-load.ts   is it over a limit?
-//   meter.ts    counts and samples  middle.ts                where to split
+// - growth.ts: monitors one shard.
+// - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
+// - meter.ts: counts and samples operations.
+// - middle.ts: chooses the split key.
 import type { Unsplit } from '../../proto/splitting.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { Growth } from './growth.js';
 
-/** Each shard is looked at so often within `splitAfterMs`, and so many of them in one tick. */
+/** How many times each shard is checked within `splitAfterMs`. */
 const LOOKS = 30;
 const OF_TICK_MAX = 16;
 const UNSPLIT_MAX = 32;
 
-/** Looks at the shards that this node leads, in turn. */
+/** Checks the shards that this node leads, round-robin. */
 export class Splitter {
   readonly #context: KvContext;
   readonly #shards: ReadonlyMap<number, Shard>;
   readonly #growths = new WeakMap<Shard, Growth>();
-  /** Shards that fill evenly are due together. They are read one after the other: the first of these now. */
+  /**
+   * The shards that need a size scan. Evenly filled shards become due together, so they are scanned one at a time. The
+   * first one is being scanned.
+   */
   readonly #toWeigh = new Set<Growth>();
   #round: Shard[] = [];
   #roundAt: number;
@@ -28,7 +34,7 @@ export class Splitter {
     this.#roundAt = context.clock.now();
   }
 
-  /** For the status: of many, the first ones. */
+  /** The shards that exceed a limit but cannot be split, for the status. The list is truncated. */
   get unsplit(): readonly Unsplit[] {
     const growths = [...this.#shards.values()].map((shard) => this.#growths.get(shard));
     return growths.flatMap((growth) => (growth?.holds ? [...growth.unsplit] : [])).slice(0, UNSPLIT_MAX);
@@ -64,7 +70,7 @@ export class Splitter {
 
   #attend(growth: Growth, work: Promise<void>): Promise<void> {
     return work.catch((error: unknown) => {
-      if (growth.holds) this.#context.logger.warn('a shard cannot be measured now', { error });
+      if (growth.holds) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
     });
   }
 }

@@ -15,12 +15,12 @@ const NOTHING = new Uint8Array(0);
 
 type OfShards = () => Pick<ReplicaStatus, 'unsplit' | 'stuckLoans'>;
 
-/** Passes a frame on to a replica; false: it cannot be reached. */
+/** Sends a request to a peer. Returns false if the peer is unreachable. */
 export type Ask = (frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs: number) => boolean;
 
-/** What this replica can say of itself, and find out of the others. */
+/** Builds this node's status, and collects the status of its peers. */
 export class StatusBoard {
-  /** What a door adds to the status. */
+  /** Returns the fields that a listener adds to the status. */
   more: () => object = () => ({});
   readonly #o: KvServiceOptions;
   readonly #ask: Ask;
@@ -39,7 +39,7 @@ export class StatusBoard {
     this.#failed = true;
   }
 
-  /** The storage cannot be asked any more. */
+  /** Called when the storage engine can no longer be queried. */
   onDown(): void {
     this.#down = true;
   }
@@ -90,7 +90,7 @@ export class StatusBoard {
     };
   }
 
-  /** As it stands in the status of the cluster. */
+  /** Returns the local status plus vital signs and shard problems, as it appears in the cluster status. */
   measured(): ReplicaStatus {
     const vitals = this.#down ? undefined : this.#o.vitals?.read();
     const { unsplit = [], stuckLoans = [] } = this.#down ? {} : this.#ofShards();
@@ -102,7 +102,10 @@ export class StatusBoard {
     };
   }
 
-  /** Whoever asks while the replicas are being asked gets the same answer, unless that may come too late. */
+  /**
+   * Returns the cluster status. Concurrent callers share one collection, unless it could finish after the caller's
+   * timeout.
+   */
   cluster(timeoutMs: number): Promise<ClusterStatus> {
     const by = this.#o.clock.now() + timeoutMs;
     if (this.#asking === null || this.#asking.by > by) {
@@ -115,7 +118,7 @@ export class StatusBoard {
     return this.#asking.answer;
   }
 
-  /** What each says of itself, by id. */
+  /** Returns the status of every node, sorted by node id. */
   async replicas(timeoutMs: number): Promise<ReplicaStatus[]> {
     const { host, replica } = this.#o;
     const others = host.membership.ids.filter((id) => id !== replica);
@@ -162,7 +165,10 @@ export class StatusBoard {
       });
   }
 
-  /** It has read its clock between question and answer. Only what lies outside of that time counts, so delays raise no alarm. */
+  /**
+   * Fetches a peer's status, and estimates its clock skew. The peer read its clock between request and response, so
+   * only the distance from that interval counts as skew. Network delay therefore causes no false alarm.
+   */
   async #withClock(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
     const { vitals } = this.#o;
     const askedMs = vitals?.timeMs ?? 0;

@@ -8,13 +8,16 @@ import type { TlsStatus } from '../../tls/status.js';
 export interface HistogramSnapshot {
   /** Upper bounds, ascending. */
   readonly bounds: readonly number[];
-  /** Observations per bucket, not cumulative; one more than bounds. */
+  /**
+   * The number of observations in each bucket, not cumulative. Has one more element than `bounds`, for the overflow
+   * bucket.
+   */
   readonly counts: readonly number[];
   readonly sum: number;
   readonly count: number;
 }
 
-/** Counts observations in buckets; no allocation per observation. */
+/** A histogram with fixed buckets. Recording an observation does not allocate. */
 export class Histogram {
   readonly #bounds: readonly number[];
   readonly #counts: number[];
@@ -47,7 +50,7 @@ const SECONDS_BOUNDS: readonly number[] = [
 /** From 1 to 16,384. */
 const COUNT_BOUNDS: readonly number[] = Array.from({ length: 15 }, (_, i) => 2 ** i);
 
-/** What the service counts; cumulative. */
+/** The cumulative counters of the service. */
 export class Counters {
   proposals = 0;
   proposedBatches = 0;
@@ -81,7 +84,7 @@ export interface PeerMetrics {
   readonly refused: number;
 }
 
-/** Plain numbers of one moment: gauges unless said. */
+/** A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. */
 export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
   readonly role: string;
   readonly term: number;
@@ -90,27 +93,29 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly appliedIndex: number;
   readonly lastIndex: number;
   readonly revision: number;
-  /** Shards of which this node has a replica with data, and those that it leads. */
+  /** The number of shards that have an initialized replica on this node. */
   readonly shardsHeld: number;
   readonly shardsLed: number;
   readonly shardsBehind: number;
-  /** Of a store that was split: shards with data here whose leader is not known. */
+  /** The number of those shards that have no known leader. Zero in an unsplit store. */
   readonly shardsLeaderless: number;
   readonly logBytes: number;
   readonly storeBytes: number;
   readonly queuedBytes: number;
   readonly diskFull: 0 | 1;
-  /** Its log was damaged, and it does not vote yet. */
+  /** One while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;
   readonly syncPendingSeconds: number;
-  /** Cumulative: the event loop went round only so as not to sleep. */
+  /** Cumulative: the time that the event loop has spent busy polling. */
   readonly polledSeconds: number;
-  /** Cumulative: log records proposed here, and the batches, commands and bytes in them. */
+  /**
+   * Cumulative: the log entries proposed on this node. The next three fields count their batches, commands and bytes.
+   */
   readonly proposals: number;
   readonly proposedBatches: number;
   readonly proposedCommands: number;
   readonly proposedBytes: number;
-  /** Cumulative, since this process began. */
+  /** Cumulative since the process started, as are the following counts up to `rejected`. */
   readonly committedRecords: number;
   readonly appliedRecords: number;
   readonly leaderChanges: number;
@@ -122,16 +127,16 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly forwardedIn: number;
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
   readonly proposalsInFlight: number;
-  /** What nodes have proposed for transactions over several shards, beside these themselves. */
+  /** The two-phase commit steps in flight. The cross-shard batches themselves count in `proposalsInFlight`. */
   readonly loanStepsInFlight: number;
   readonly readsWaiting: number;
-  /** Watches and locks that wait here for a change, each once for each of its shards. */
+  /** The watches and lock waiters on this node. A watch counts once for each of its shards. */
   readonly watchers: number;
   readonly framesWaitingForLeader: number;
   readonly forwardsPending: number;
-  /** From proposal to reply. */
+  /** The latency from proposal to response. */
   readonly commitSeconds: HistogramSnapshot;
-  /** Commands in a record. */
+  /** The number of commands per log entry. */
   readonly batchCommands: HistogramSnapshot;
   readonly peers: readonly PeerMetrics[];
   /** Absent without TLS. */
@@ -139,7 +144,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly storage: StorageStats | undefined;
 }
 
-/** What the service holds for whom. */
+/** The gauges that count the service's pending requests. */
 export type Gauges = Pick<
   MetricsSnapshot,
   'proposalsInFlight' | 'loanStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'

@@ -6,11 +6,14 @@ import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Pending } from '../pending.js';
 
-/** Of a status, which has to fit a frame. A byte of a key takes up to six in JSON, and the other fields of a shard some 200. */
+/**
+ * Limits the shard list, so that the status fits in one frame. In JSON a key byte takes up to six bytes, and a shard's
+ * other fields about 200.
+ */
 const LIST_BYTES_MAX = 2 * MiB;
 const shownBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
-/** The shards of the cluster, as far as this node has heard, and how many they are: of very many, only the first are listed. */
+/** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
 export function shardList(atlas: Atlas): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
   const { shards } = atlas.map;
   const listed: ShardStatus[] = [];
@@ -37,10 +40,13 @@ export interface ShardsHere {
   readonly shardsBehind: number;
 }
 
-/** Committed records that a replica that keeps up may not have applied yet. */
+/** A replica counts as lagging if it has more unapplied committed entries than this. */
 const LAG = 100;
 
-/** Shards of which this node has a replica with data, and those that it leads. The first group has no shard once there are several. */
+/**
+ * Counts the shards that this node holds, leads, and lags behind in. After the first split, the meta group no longer
+ * counts as a shard that it holds.
+ */
 export function shardsHere(host: Host<Pending>, machine: StateMachine): ShardsHere {
   const first = host.group.id;
   const held = host.groups.filter(

@@ -6,10 +6,12 @@ import type { TlsStatus } from '../../tls/status.js';
 
 export type { PeerStatus, ReplicaRole };
 
-/** One replica; of one that is unreachable only the first four fields mean anything. */
+/**
+ * The status of one node. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
+ */
 export interface ReplicaStatus {
   readonly id: ReplicaId;
-  /** Where clients reach it. */
+  /** The node's client address. */
   readonly address: string;
   readonly reachable: boolean;
   readonly role: ReplicaRole;
@@ -24,22 +26,25 @@ export interface ReplicaStatus {
   readonly logBytes: number;
   readonly storeBytes: number;
   readonly snapshotBytes: number;
-  /** The last entry in the last complete snapshot here; 0: there is none. */
+  /** The last log index in the node's latest complete snapshot. Zero if it has none. */
   readonly snapshotIndex: number;
-  /** A snapshot is being installed: until that is done, it answers from what it had. */
+  /** True while a snapshot is being installed. Until that finishes, the node serves reads from its previous state. */
   readonly installing: boolean;
   readonly diskFull: boolean;
-  /** Shards of which it has a replica with data, and those that it leads. */
+  /** The number of shards that have an initialized replica on the node. */
   readonly shardsHeld: number;
   readonly shardsLed: number;
-  /** Of the first ones, those that have no leader here, or lag behind it. */
+  /** The number of the node's replicas that have no known leader or lag behind it. */
   readonly shardsBehind: number;
   readonly unsplit?: readonly Unsplit[];
-  /** Shards that it leads, some of whose keys have waited for seconds for a transaction in the shard `home`. */
+  /**
+   * The shards that the node leads and in which keys have been locked for seconds by a transaction of the shard
+   * `coordinator`.
+   */
   readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
   readonly uid: string;
   readonly version: string;
-  /** The highest feature level that it understands. */
+  /** The highest feature level that the node supports. */
   readonly featureLevelMax: number;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
@@ -49,20 +54,20 @@ export interface ReplicaStatus {
   readonly peers: readonly PeerStatus[];
   readonly vitals?: Vitals;
   readonly clockAheadMs?: number;
-  /** The client's types allow newer replicas to say more. */
+  /** Newer nodes may report additional fields. */
   readonly [more: string]: unknown;
 }
 
 export interface ClusterStatus {
-  /** '' until the cluster has formed. */
+  /** Empty until the cluster has formed. */
   readonly clusterId: string;
   readonly leader: ReplicaId | null;
   readonly answeredBy?: ReplicaId;
   readonly featureLevel: number;
   readonly replicas: readonly ReplicaStatus[];
-  /** Those of them that do not vote. */
+  /** The ids of the nodes that do not vote. */
   readonly learners?: readonly ReplicaId[];
-  /** Once the store was split. */
+  /** Present only after the first split. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;
   readonly splitLimits?: SplitLimits;

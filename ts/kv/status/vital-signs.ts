@@ -1,4 +1,5 @@
-// Measures what `eraft doctor` and the page judge. It has no timer: nothing is done until somebody asks for a status.
+// Measures the health data that `eraft doctor` and the web console evaluate. There is no timer: measurements are taken
+// only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Lag, Vitals } from '../../proto/vitals.js';
@@ -6,7 +7,7 @@ import type { Storage } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 
 const MARK_EVERY_MS = 60_000;
-/** "The last minutes". */
+/** The window over which fsync latency and elections are reported. */
 const RECENT_MS = 5 * MARK_EVERY_MS;
 const RECENT_SYNCS_MIN = 10;
 const LOOK_EVERY_MS = 4_000;
@@ -41,7 +42,7 @@ export class VitalSigns {
     return Date.now();
   }
 
-  /** The storage must be open. */
+  /** Returns the current measurements. The storage engine must be open. */
   read(): Vitals {
     const { host, clock, counters, storage } = this.#o;
     const { syncCount, syncMicros } = storage.stats();
@@ -67,13 +68,13 @@ export class VitalSigns {
     };
   }
 
-  /** Open files and disk space, as of the last look. */
+  /** Returns the open file count and disk space from the last poll, and starts a new poll if one is due. */
   machine(): Pick<Vitals, 'files' | 'disk'> {
     if (this.#o.clock.now() >= this.#nextLookAt) void this.#lookAtMachine();
     return this.#machine;
   }
 
-  /** Returns the oldest mark that is recent. */
+  /** Records `now` if a sample is due. Returns the oldest sample within the recent window. */
   #mark(now: Mark): Mark {
     this.#marks = this.#marks.filter(({ at }) => now.at - at <= RECENT_MS);
     if (this.#marks.every(({ at }) => now.at - at >= MARK_EVERY_MS)) this.#marks.push(now);
@@ -85,7 +86,7 @@ export class VitalSigns {
     for (const { id: shard, node } of this.#o.host.groups) {
       for (const { id, match, state } of node.progress()) {
         const snapshot = state === 'snapshot';
-        // A leader knows nothing of a replica that has not answered it yet.
+        // A match index of zero means that the follower has not responded yet, so its lag is unknown.
         if (snapshot || (match > 0 && match < node.commit))
           lags.push({ shard, node: nodeOf(id), entries: node.commit - match, snapshot });
       }
@@ -93,7 +94,10 @@ export class VitalSigns {
     return lags.sort((a, b) => Number(b.snapshot) - Number(a.snapshot) || b.entries - a.entries).slice(0, LAGS_MAX);
   }
 
-  /** For the next status: none waits for a disk. One look at a time, so a disk that hangs takes one thread. */
+  /**
+   * Refreshes the values in the background, so that a status request never waits for the disk. Only one poll runs at a
+   * time, so a hung disk blocks only one thread.
+   */
   async #lookAtMachine(): Promise<void> {
     this.#nextLookAt = Number.POSITIVE_INFINITY;
     const unknown = (): undefined => undefined;

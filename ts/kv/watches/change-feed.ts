@@ -14,24 +14,32 @@ import { type ReadServing, stateRefusal } from '../reads/serving.js';
 import { NOBODY } from '../requester.js';
 import { type Watcher, Watchers } from './watchers.js';
 
-/** So often the group is asked to go on keeping its history. */
+/** How often the feed proposes a command that keeps the group's change log enabled. */
 const KEEP_EVERY_MS = LIMITS.historyMs / 10;
-/** So often it is looked who has waited long enough; also whenever the history has grown so much. */
+/** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
 const SWEEP_BYTES = LIMITS.historyBytesMax / 16;
-/** Who has passed so much is told its position: with the old one it could soon not go on at another replica. */
+/**
+ * A watcher that has advanced this far without a match is sent its new position. Its old position would soon be
+ * discarded, so it could not resume on another replica.
+ */
 const TELL_BYTES = LIMITS.historyBytesMax / 2;
-/** Those who are no further behind the foremost are looked after with them. */
+/** Watchers within this distance of the most advanced watcher are scanned together with it. */
 const NEAR_BYTES = 256 * KiB;
-/** The store is written at once for those who wait, but not again within a millisecond, and one more for so many bytes. */
+/**
+ * While watchers are waiting, committed entries are applied immediately. The next apply is then delayed by 1 ms, plus 1
+ * ms for each multiple of this many bytes of changes.
+ */
 const BYTES_PER_MS = 4 * KiB;
 
 const OPEN = new Uint8Array(0);
 const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, unsent: OPEN, kinds: 0xff, pageBytes: 128 * KiB };
 
 /**
- * Serves the history of one group, as far as this replica has applied it. It holds no changes for anybody: requests wait here, the keys of
- * what is new are read once for all of them, and whoever is concerned gets a page like that of a scan.
+ * Serves watches from one group's change log, as far as the local replica has applied it.
+ *
+ * The feed does not buffer changes. Watch requests wait here, and the keys of new changes are read once for all of
+ * them. Each matching watcher then receives a page of changes, which is read like a scan page.
  */
 export class ChangeFeed {
   readonly #context: KvContext;
@@ -39,19 +47,19 @@ export class ChangeFeed {
   readonly #serving: ReadServing;
   readonly #gauge: Gauge;
   readonly #watchers = new Watchers();
-  /** Where the history ended when the store had applied `#seen`, or more. */
+  /** The end of the change log at the last scan, when the applied index was at least `#scannedAppliedIndex`. */
   #last = 0;
   #seen = -1;
   #isLooking = false;
   #looks = 0;
   #wasLed = true;
-  #sweptAt = 0; // a position
+  #sweptAt = 0;
   #keptAt = Number.NEGATIVE_INFINITY;
   #sweeper: Timer | null = null;
   #pause: Timer | null = null;
-  #pausedAt = 0; // a position
+  #pausedAt = 0;
 
-  /** @param gauge - of the watchers of all groups */
+  /** @param budget - The node-wide budget for watchers. */
   constructor(context: KvContext, group: Group<Pending>, serving: ReadServing, gauge: Gauge) {
     this.#context = context;
     this.#group = group;
@@ -59,13 +67,17 @@ export class ChangeFeed {
     this.#gauge = gauge;
   }
 
-  /** Its disk is full or stalled: it applies nothing more, while its leader goes on. */
+  /** True if this follower cannot apply entries because its disk is full or stalled, while its leader continues. */
   get isStuck(): boolean {
     const { health, role, leader } = this.#group.node;
     return isUnfit(health) && role !== 'leader' && leader !== 0;
   }
 
-  /** @throws EraftError when it is refused */
+  /**
+   * Handles a watch request.
+   *
+   * @throws EraftError if the request is rejected.
+   */
   take(request: ChangeRequest, pending: Pending): void {
     const refusal = stateRefusal(this.#context.host);
     if (refusal !== null) throw refusal;
@@ -73,7 +85,7 @@ export class ChangeFeed {
     if (!this.#gauge.admits(bytes))
       throw new EraftError(
         'ERAFT_OVERLOADED',
-        `too many watchers on this node: ${this.#gauge.frames}. Call again later`,
+        `too many watchers on this node (${this.#gauge.frames}). Retry later`,
       );
     pending.charge(this.#gauge, bytes);
     if (request.waits && request.unsent.length === 0) this.#watchers.add(request, pending);
@@ -84,7 +96,7 @@ export class ChangeFeed {
     this.#sweepLater();
   }
 
-  /** In each turn of the group. */
+  /** Called in each turn of the replica. */
   onApplied(): void {
     if (this.#watchers.isEmpty) return;
     this.#hurry();
@@ -115,7 +127,7 @@ export class ChangeFeed {
     this.#context.ask(loneCommandFrame(id, COMMAND.keep, place.start.length > 0 ? place.start : FIRST_KEY), NOBODY);
   }
 
-  /** Has what is committed written to the store. Under load that still happens in bulk. */
+  /** Requests an apply of the committed entries. A cooldown keeps apply batches large under load. */
   #hurry(): void {
     if (this.#pause !== null || this.#group.applier.isIdle) return;
     const { clock, limits } = this.#context;
@@ -129,7 +141,7 @@ export class ChangeFeed {
     this.#group.wake();
   }
 
-  /** Reads the keys of one page for everybody who waits within it. One at a time. */
+  /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
   #look(): void {
     if (this.#isLooking || this.#group.isStopped) return;
     const { id: group, applier } = this.#group;
@@ -150,7 +162,10 @@ export class ChangeFeed {
     machine.changes(group, tag, frameBody(encodeChangeRequest(request)));
   }
 
-  /** Where to look; Infinity: nowhere. The hindmost and the foremost take turns, so that who catches up delays nobody. */
+  /**
+   * Returns the position to scan next, or Infinity if there is none. Scans alternate between the oldest and the newest
+   * watchers, so that a watcher that is catching up does not delay the others.
+   */
   #next(mayHaveGrown: boolean): number {
     const positions = [...this.#watchers.positions];
     const open = positions.filter((at) => at < this.#last || (mayHaveGrown && at === this.#last));
@@ -179,17 +194,23 @@ export class ChangeFeed {
     });
   }
 
-  /** Sends watchers to another node when this one gets no changes: it has no leader, or its disk is stuck. They would think that nothing changes. */
+  /**
+   * Redirects watchers to another node if this replica receives no changes, because it has no leader or its disk is
+   * stalled. Otherwise they would wrongly conclude that nothing has changed.
+   */
   #sendAway(): void {
     const { role, leader } = this.#group.node;
-    // One that hears its leader and cannot answer gets no entries either.
+    // A follower that receives from its leader but cannot respond gets no new entries either.
     const isLed = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
     const isSilent = this.isStuck || !(isLed || this.#wasLed);
     if (isSilent) for (const { pending } of this.#watchers.all) this.#context.notLeader(pending);
     this.#wasLed = isLed;
   }
 
-  /** Lets go of those who have gone, and tells others how far they have come. */
+  /**
+   * Removes abandoned watchers. Sends an empty page with the current position to watchers that are near their deadline
+   * or have advanced far.
+   */
   #sweep(): void {
     const soon = this.#context.clock.now() + 2 * SWEEP_MS;
     this.#sweptAt = this.#last;

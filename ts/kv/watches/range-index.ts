@@ -1,16 +1,17 @@
-// Which of many ranges have a key: an interval tree (Cormen et al., §14.3), balanced as a treap (Seidel and Aragon 1996).
+// Finds the ranges that contain a key. This is an interval tree (Cormen et al., §14.3), balanced as a treap (Seidel and
+// Aragon 1996).
 
-/** Keys as Latin-1 text, which sorts as their bytes do. */
+/** A key range. Keys are Latin-1 strings, which sort in the same order as their bytes. */
 export interface Ranged {
   /** Inclusive. */
   readonly first: string;
   /** Exclusive. */
   readonly end: string;
-  /** No other has the same. */
+  /** Unique within the index. */
   readonly id: number;
 }
 
-/** The `end` of a range that has none. */
+/** The `end` of a range without an upper bound. It sorts after every Latin-1 string. */
 export const BEHIND_ALL = '\u0100';
 
 interface Branch<T> {
@@ -18,13 +19,13 @@ interface Branch<T> {
   readonly rank: number;
   left: Tree<T>;
   right: Tree<T>;
-  /** The highest end in this branch. */
+  /** The highest `end` in this subtree. */
   reach: string;
 }
 
 type Tree<T> = Branch<T> | null;
 
-/** Each operation costs the logarithm of their number, and `find` as much for each range that it finds. */
+/** An index of n ranges. `add` and `delete` take O(log n), and `findContaining` takes O(log n) per range found. */
 export class RangeIndex<T extends Ranged> {
   #root: Tree<T> = null;
 
@@ -38,7 +39,7 @@ export class RangeIndex<T extends Ranged> {
     this.#root = without(this.#root, item);
   }
 
-  /** Appends those that have `key` to `found`. */
+  /** Appends the ranges that contain `key` to `found`. */
   find(key: string, found: T[]): void {
     collect(this.#root, key, found);
   }
@@ -56,7 +57,7 @@ function isBefore(a: Ranged, b: Ranged): boolean {
   return a.first === b.first ? a.id < b.id : a.first < b.first;
 }
 
-/** Those before `item`, and the others. */
+/** Splits a tree into the items that sort before `item`, and the remainder. */
 function part<T extends Ranged>(tree: Tree<T>, item: T): [Tree<T>, Tree<T>] {
   if (tree === null) return [null, null];
   const goesLeft = isBefore(tree.item, item);
@@ -64,7 +65,7 @@ function part<T extends Ranged>(tree: Tree<T>, item: T): [Tree<T>, Tree<T>] {
   return goesLeft ? [linked(tree, tree.left, before), behind] : [before, linked(tree, behind, tree.right)];
 }
 
-/** All of `a` are before all of `b`. */
+/** Joins two trees. All items of `a` must sort before all items of `b`. */
 function join<T extends Ranged>(a: Tree<T>, b: Tree<T>): Tree<T> {
   if (a === null || b === null) return a ?? b;
   return a.rank > b.rank ? linked(a, a.left, join(a.right, b)) : linked(b, join(a, b.left), b.right);
@@ -88,7 +89,7 @@ function linked<T extends Ranged>(branch: Branch<T>, left: Tree<T>, right: Tree<
   return branch;
 }
 
-/** Neighbours become strangers. */
+/** Hashes an id into a treap priority, so that consecutive ids get unrelated priorities. */
 function scattered(id: number): number {
   const mixed = Math.imul(id, 0x9e37_79b1);
   return Math.imul(mixed ^ (mixed >>> 15), 0x2c1b_3c6d) >>> 2;

@@ -1,12 +1,13 @@
-// Rules out, in one pass over a key, that any of many ranges has it. The stem of a range is what all its keys begin with: for a watcher
-// of a prefix or of one key, just that. So the cost does not depend on how many there are.
+// A filter that rules out, in one pass over a key, that any of a set of ranges contains it. Each range is represented
+// by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the prefix or the
+// key itself. The cost of a lookup does not depend on the number of ranges.
 import type { Ranged } from './range-index.js';
 
-/** Longer ones are cut. */
+/** Longer prefixes are truncated. */
 const STEM_BYTES_MAX = 128;
 
 export class Stems {
-  /** How many ranges have a stem of that hash, and of that length. */
+  /** The number of ranges for each prefix hash, and below for each prefix length. */
   readonly #byHash = new Map<number, number>();
   readonly #byLength: number[] = [];
 
@@ -18,7 +19,7 @@ export class Stems {
     this.#count(range, -1);
   }
 
-  /** false: no range has the key in `bytes[start, end)`. */
+  /** Returns false if no range contains the key in `bytes[start, end)`. May return false positives. */
   mayHave(bytes: Uint8Array, start: number, end: number): boolean {
     const longest = Math.min(end - start, this.#byLength.length - 1);
     for (let length = 0, hash = 0; length <= longest; hash = hashed(hash, bytes[start + length++] ?? 0)) {
@@ -39,7 +40,10 @@ export class Stems {
   }
 }
 
-/** What both bounds begin with; and the next byte, too, if the range ends right behind the keys that have it. */
+/**
+ * Returns the length of the prefix that all keys of the range share. That is the common prefix of the bounds, plus one
+ * byte if the range is like [`ab`, `ac`).
+ */
 function stemLength({ first, end }: Ranged): number {
   let same = 0;
   while (same < first.length && first[same] === end[same]) same++;
@@ -47,7 +51,7 @@ function stemLength({ first, end }: Ranged): number {
   return endsBehind ? same + 1 : same;
 }
 
-/** 30 bits, which V8 keeps without an allocation. */
+/** Adds one byte to a rolling hash. The result has 30 bits, so V8 stores it without an allocation. */
 function hashed(hash: number, byte: number): number {
   return Math.imul(hash + byte + 1, 0x2c1b_3c6d) & 0x3fff_ffff;
 }

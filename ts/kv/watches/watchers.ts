@@ -11,21 +11,23 @@ export interface Watcher extends Ranged {
   party: Party;
 }
 
-/** Those for whom there is nothing before the same position. They go on together, at the cost of one. */
+/**
+ * The watchers that are at the same position in the change log. They advance together, at the cost of a single update.
+ */
 interface Party {
   position: number;
   readonly members: Set<Watcher>;
 }
 
-// SAFETY: watchers whose position moves while they wait.
-// Claim:   none passes a change that it wants.
-// Why:     a party joins a walk only at a change that begins exactly at its position. From there on each change is looked up, and who
-//          wants it leaves the party in front of it.
-// Rests:   the page has changes of every kind and key.
-// Checked: test/kv/watchers.test.ts
-/** Who waits for which keys of one group, and where in its history. */
+// SAFETY: a watcher's position advances while it waits.
+// Claim:   a watcher never skips a change that matches it.
+// Why:     a cohort starts to advance only at a change that begins exactly at its position. From there every change is
+//          looked up, and a matching watcher leaves the cohort before that change.
+// Assumes: the page is unfiltered, so it contains the changes of every kind and key.
+// Tested:  test/kv/watchers.test.ts
+/** The waiting watchers of one group, indexed by key range and by position in the change log. */
 export class Watchers {
-  /** By position. */
+  /** Keyed by position. */
   readonly #parties = new Map<number, Party>();
   readonly #index = new RangeIndex<Watcher>();
   readonly #stems = new Stems();
@@ -39,7 +41,7 @@ export class Watchers {
     return [...this.#parties.values()].flatMap(({ members }) => [...members]);
   }
 
-  /** At which somebody waits. */
+  /** The positions at which watchers are waiting. */
   get positions(): Iterable<number> {
     return this.#parties.keys();
   }
@@ -68,9 +70,11 @@ export class Watchers {
   }
 
   /**
-   * Moves everybody through a ChangePage whose position is in it.
+   * Advances all watchers that are positioned within a ChangePage, up to their first matching change or the end of the
+   * page.
    *
-   * @param onChange - this one waits no more: there is something for it at `position`. Must add no watcher
+   * @param onChange - Called for each watcher that matches the change at `position`, after it has been removed. Must
+   *   not add watchers.
    */
   walk(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
     const page = new ChangeReader(body);
@@ -95,7 +99,7 @@ export class Watchers {
     return page;
   }
 
-  /** Those who walk, with those who wait at `position`. */
+  /** Merges the cohort that is waiting at `position`, if there is one, with the advancing cohort. */
   #meet(walking: Party, position: number): Party {
     const met = this.#parties.get(position);
     if (met === undefined) return walking;
