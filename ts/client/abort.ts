@@ -1,7 +1,9 @@
-// Many listeners for one signal of a caller, who must not be warned of a leak for that.
 import { setMaxListeners } from 'node:events';
 
-/** Calls `run` when `signal` aborts. Returns how to stop that. */
+/**
+ * Calls `listener` when `signal` aborts, and returns a function that removes the listener. Many calls may share one
+ * signal, so Node's listener-leak warning is disabled for it.
+ */
 export function onAbort(signal: AbortSignal | undefined, run: () => void): () => void {
   if (signal === undefined) return () => undefined;
   setMaxListeners(0, signal);

@@ -1,14 +1,16 @@
-// How long to wait before the next attempt.
 import type { Clock, Random, Timer } from '../base/clock.js';
 
 export interface BackoffOptions {
-  /** Before the second attempt, on average three quarters of it. */
+  /** The first delay, before jitter is applied. */
   readonly firstMs: number;
-  /** No wait is longer. */
+  /** The upper bound for any delay. */
   readonly mostMs: number;
 }
 
-/** Waits that double, each shortened by up to half at random, so that clients which failed together return apart. */
+/**
+ * Exponential backoff. Each delay is shortened by up to half at random, so that clients that failed together do not
+ * retry together.
+ */
 export class Backoff {
   readonly #clock: Clock;
   readonly #random: Random;
@@ -26,7 +28,10 @@ export class Backoff {
     return this.#timer !== undefined;
   }
 
-  /** Calls `run` after the next wait. While one is under way nothing is added: failures that come together count as one. */
+  /**
+   * Calls `callback` after the next delay. Does nothing if a wait is already in progress, so simultaneous failures
+   * count as one.
+   */
   wait(run: () => void): void {
     if (this.#timer !== undefined) return;
     const full = Math.min(this.#options.mostMs, this.#options.firstMs * 2 ** Math.min(this.#attempts, 30));
@@ -37,7 +42,7 @@ export class Backoff {
     });
   }
 
-  /** It went well: the next failure starts from the beginning. Ends a wait without running it. */
+  /** Resets the delay after a success. Cancels a wait in progress without calling its callback. */
   reset(): void {
     this.#attempts = 0;
     this.cancel();

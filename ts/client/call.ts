@@ -1,13 +1,15 @@
-// One call of a user, from the promise it was given to its one answer; and all that are pending.
+// Tracks API calls from their start until their promise is settled, and enforces their timeouts and abort signals.
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 
-/** Settled once. `withdraw` is how it ends early: by deadline, signal or closing. */
+/**
+ * One API call. It is settled exactly once: by a response, its deadline, its abort signal or the closing of the client.
+ */
 export abstract class Call {
-  /** On the clock of the pending calls. */
+  /** The time at which the call times out, on the clock of `PendingCalls`. */
   readonly deadline: number;
   done = false;
-  /** Neighbours in the list of pending calls. */
+  /** Links in the doubly linked list of pending calls. */
   previous: Call | undefined;
   next: Call | undefined;
   signal: AbortSignal | undefined;
@@ -18,19 +20,26 @@ export abstract class Call {
     this.#reject = reject;
   }
 
-  /** Takes the call out of where it waits, before it is rejected. @returns for a write: what became of it */
+  /**
+   * Removes the call from the queue or batch that holds it, before it is rejected early.
+   *
+   * @returns The outcome if the call is a write; otherwise undefined.
+   */
   abstract withdraw(): Outcome | undefined;
 
-  /** What the caller is told when the time is up. */
+  /** Creates the error with which the call is rejected at its deadline. */
   abstract expired(outcome: Outcome | undefined): EraftError;
 
-  /** Called by PendingCalls alone: use `PendingCalls.reject`. */
+  /** Rejects the promise. Only `PendingCalls` calls this; other code must use `PendingCalls.reject`. */
   rejectNow(error: unknown): void {
     this.#reject(error);
   }
 }
 
-/** The calls that one signal ends. They share a listener: Node warns of a leak when a signal has more than ten. */
+/**
+ * The calls that use one abort signal. They share one listener, because Node warns of a leak when a signal has more
+ * than ten.
+ */
 class SignalWatch {
   readonly calls = new Set<Call>();
   readonly signal: AbortSignal;
@@ -47,7 +56,10 @@ class SignalWatch {
   }
 }
 
-/** Every unsettled call, their deadlines and signals. A call in here keeps the process alive; nothing else of a client does. */
+/**
+ * All unsettled calls, with their deadlines and abort signals. A pending call keeps the process alive; an idle client
+ * does not.
+ */
 export class PendingCalls {
   readonly #clock: Clock;
   #first: Call | undefined;
@@ -60,8 +72,8 @@ export class PendingCalls {
   readonly #wantTurn: () => void;
 
   /**
-   * @param clock - its timers keep the process alive
-   * @param wantTurn - asks for a call of `endTurn`
+   * @param clock - A clock whose timers keep the process alive.
+   * @param requestEndOfTurn - Schedules a call to `endTurn` at the end of the current turn.
    */
   constructor(clock: Clock, wantTurn: () => void) {
     this.#clock = clock;
@@ -72,12 +84,12 @@ export class PendingCalls {
     return this.#count;
   }
 
-  /** No call gives up before. */
+  /** A lower bound on the deadlines of all pending calls. */
   get firstDeadline(): number {
     return this.#timerAt;
   }
 
-  /** Watches a call until it is settled. A signal that was aborted before is the caller's to check. */
+  /** Tracks a call until it is settled. The caller must check first that `signal` is not already aborted. */
   add(call: Call, signal: AbortSignal | undefined): void {
     call.previous = this.#last;
     if (this.#last === undefined) this.#first = call;
@@ -108,7 +120,11 @@ export class PendingCalls {
     this.#signals.delete(signal);
   }
 
-  /** Marks a call as settled and forgets it. @returns false when it already was: nothing may be done with it then */
+  /**
+   * Marks a call as settled and stops tracking it.
+   *
+   * @returns False if it was already settled, in which case the caller must not resolve or reject it.
+   */
   settle(call: Call): boolean {
     if (call.done) return false;
     call.done = true;
@@ -128,25 +144,28 @@ export class PendingCalls {
     if (this.settle(call)) call.rejectNow(error);
   }
 
-  /** Ends a call early. */
+  /** Withdraws a call and rejects it with the error that `createError` returns for its outcome. */
   giveUp(call: Call, errorFor: (outcome: Outcome | undefined) => EraftError): void {
     if (call.done) return;
     const outcome = call.withdraw();
     this.reject(call, errorFor(outcome));
-    this.#wantTurn(); // others may have waited for it
+    this.#wantTurn(); // Other calls may have been blocked by this one.
   }
 
   giveUpAll(errorFor: (outcome: Outcome | undefined) => EraftError): void {
     while (this.#first !== undefined) this.giveUp(this.#first, errorFor);
   }
 
-  /** Calls `run` as soon as no call is pending: now, if that is so. */
+  /** Calls `callback` as soon as no call is pending, which may be immediately. */
   whenIdle(run: () => void): void {
     this.#onIdle = run;
     if (this.#count === 0) this.#nowIdle();
   }
 
-  /** The timer goes when a turn ends with no call pending: most calls are followed by another one, whose deadline is later. */
+  /**
+   * Cancels the deadline timer if no call is pending. This waits for the end of the turn because most calls are
+   * followed by another one with a later deadline, which can reuse the timer.
+   */
   endTurn(): void {
     if (this.#count > 0 || this.#timer === undefined) return;
     this.#timer.cancel();
@@ -167,7 +186,10 @@ export class PendingCalls {
     this.#timer = this.#clock.after(Math.max(1, Math.ceil(at - this.#clock.now())), () => this.#expire());
   }
 
-  /** One walk over all calls whenever the earliest deadline that was known is over: once in 5 s, when all have the default. */
+  /**
+   * Rejects all calls that are past their deadline, and sets the timer for the earliest remaining one. This scans every
+   * call, but with the default timeout it runs only once in 5 s.
+   */
   #expire(): void {
     this.#timer = undefined;
     this.#timerAt = Number.POSITIVE_INFINITY;
@@ -183,8 +205,8 @@ export class PendingCalls {
   }
 }
 
-/** What a call rejects with when its signal fires. */
+/** Creates the error for a call whose signal was aborted. */
 export function aborted(signal: AbortSignal, outcome: Outcome | undefined): EraftError {
-  const told = outcome === 'unknown' ? 'the write may still happen' : 'it changed nothing';
+  const told = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
   return new EraftError('ERAFT_ABORTED', `the call was aborted; ${told}`, { cause: signal.reason, outcome });
 }

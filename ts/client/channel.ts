@@ -1,24 +1,32 @@
-// Requests and their answers over a link.
+// Sends requests over a transport and matches responses to them by request id.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbour, writeFrameHeader } from '../proto/frame.js';
 import type { Link, LinkEvents, LinkLimits } from './link.js';
 
-/** Waits for the answer to one frame. Exactly one of the three is called, unless the answer never comes while the link is up. */
+/**
+ * Handles the response to one request. Exactly one of the three methods is called, unless the transport stays up and
+ * the node never responds.
+ */
 export interface Awaiting {
-  /** The kind of frame that answers. */
+  /** The frame kind of the expected response. */
   readonly answerKind: number;
-  /** A body of that kind, valid during the call. Throws ERAFT_BAD_REQUEST before it changed anything when it is malformed. */
+  /**
+   * Handles the response. `body` is valid only during the call. If it is malformed, the method must throw
+   * ERAFT_BAD_REQUEST before it changes any state.
+   */
   onAnswer(body: Uint8Array): void;
   onRefused(error: EraftError): void;
-  /** The link went down first. */
+  /** Called if the connection was lost before the response arrived. */
   onLost(reason: EraftError): void;
 }
 
-/** Told when the link comes; when it goes, each awaiting request is. */
+/**
+ * Receives changes of the transport's state. A lost connection is reported to each request's `ResponseHandler` instead.
+ */
 export interface ChannelUser {
-  /** It may be sent now, also what was lost. */
+  /** Called when requests may be sent, including retries of lost ones. */
   onUp(): void;
   onDenied?(reason: EraftError): void;
   onDisplaced?(reason: EraftError): void;
@@ -27,9 +35,10 @@ export interface ChannelUser {
 
 const REQUEST_MAX = 0xffff_ffff;
 
-/** For the reason to arrive. */
+/** The node's timeout is up to this much shorter than the caller's, so that the node's error arrives in time. */
 const REASON_MS = 250;
 
+/** Multiplexes all requests of a client over one transport, and passes leader hints from responses to the transport. */
 export class Channel implements LinkEvents {
   readonly #link: Link;
   readonly #awaiting = new NumberMap<Awaiting>();
@@ -40,7 +49,7 @@ export class Channel implements LinkEvents {
   #limits: LinkLimits;
   #lastReason: EraftError | undefined;
 
-  /** @param limits - in force until the link tells its own */
+  /** @param limits - Used until the transport connects and reports the node's limits. */
   constructor(link: Link, limits: LinkLimits) {
     this.#link = link;
     this.#limits = limits;
@@ -55,7 +64,10 @@ export class Channel implements LinkEvents {
     return this.#up;
   }
 
-  /** Rises each time the link comes up: what belongs to one connection (a pinned view) is gone when it differs. */
+  /**
+   * Incremented on every new connection. State that belongs to a connection, such as a read snapshot, is lost when this
+   * changes.
+   */
   get generation(): number {
     return this.#generation;
   }
@@ -64,21 +76,23 @@ export class Channel implements LinkEvents {
     return this.#limits;
   }
 
-  /** Why the link is, or was last, down. */
+  /** The error with which the transport last went down. */
   get lastReason(): EraftError | undefined {
     return this.#lastReason;
   }
 
   /**
-   * Stamps the frame's header and sends it. Only while the link is up; may be answered before it returns.
+   * Assigns a request id, writes the frame header and sends the frame. The transport must be up. `handler` may be
+   * called before this method returns.
    *
-   * @param neighbour - of the shard that the frame was made for: any node refuses it if that shard has split since
+   * @param neighbour - The `Shard.neighbour` with which the request was routed. It lets any node reject the request if
+   *   the shard has split since. Zero disables the check.
    */
   send(frame: Uint8Array, kind: number, group: number, deadlineMs: number, awaiting: Awaiting, neighbour = 0): void {
     do {
       this.#request = this.#request === REQUEST_MAX ? 1 : this.#request + 1;
     } while (this.#awaiting.has(this.#request));
-    // A replica that cannot answer in time is to say why while the caller still waits.
+    // Give the node a shorter timeout, so that it can report the cause while the caller is still waiting.
     const patienceMs = deadlineMs - Math.min(deadlineMs / 10, REASON_MS);
     const stamped = Math.max(1, Math.min(Math.ceil(patienceMs), REQUEST_MAX));
     writeFrameHeader(frame, 0, kind, group, this.#request, stamped);
@@ -87,12 +101,12 @@ export class Channel implements LinkEvents {
     this.#link.send(frame);
   }
 
-  /** See `Link.stay`. */
+  /** See `ClientTransport.pinConnection`. */
   stay(): () => void {
     return this.#link.stay();
   }
 
-  /** Leaves a replica that will not do. */
+  /** Disconnects from a node that has failed or violated the protocol. */
   fail(reason: EraftError): void {
     this.#link.fail(reason);
   }
@@ -172,21 +186,22 @@ export class Channel implements LinkEvents {
       if (kind !== awaiting.answerKind) {
         throw new EraftError(
           'ERAFT_BAD_REQUEST',
-          `the replica broke the protocol: it answered with frame kind ${kind} instead of ${awaiting.answerKind}`,
+          `protocol violation: the node responded with frame kind ${kind} instead of ${awaiting.answerKind}`,
         );
       }
-      awaiting.onAnswer(frameBody(frame)); // throws before it is forgotten: then `down` tells it that its answer is lost
+      // If this throws, the handler is still registered, so `onDown` reports the request as lost.
+      awaiting.onAnswer(frameBody(frame));
       this.#awaiting.remove(request);
     }
   }
 }
 
-/** The replica has failed or is being closed: another one may do. */
+/** Returns true if the node has failed or is shutting down, so that another node may succeed. */
 export function isAboutReplica(error: EraftError): boolean {
   return error.code === 'ERAFT_FAILED' || error.code === 'ERAFT_CLOSED';
 }
 
-/** For a request whose answer is of no interest. */
+/** Returns a handler that discards the response. */
 export function deafTo(answerKind: number): Awaiting {
   return { answerKind, onAnswer: () => undefined, onRefused: () => undefined, onLost: () => undefined };
 }

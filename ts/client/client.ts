@@ -1,4 +1,4 @@
-// `Client`: the store of a cluster, over the network.
+// `Client`: accesses a cluster over the network.
 import { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { emitSafely } from '../base/emit.js';
@@ -13,28 +13,41 @@ import { parseEndpoints } from './network/endpoints.js';
 import { type Dial, dialWebSocket, withToken } from './network/replica-socket.js';
 import { demandInteger, demandOptions, timeoutOf } from './options.js';
 
+/** Options for {@link Client.connect}. */
 export interface ClientOptions {
-  /** The cluster id that every replica must have (`eraft status` tells it). Default: that of the first one that answers. */
+  /**
+   * The expected cluster id, as shown by `eraft status`. Nodes of other clusters are rejected. Default: the id of the
+   * first node that responds.
+   */
   cluster?: string;
-  /** Of calls that name none, and of `connect` itself. Default 5,000. */
+  /** The timeout in milliseconds for `connect`, and for calls that do not set their own. Default: 5,000. */
   timeoutMs?: number;
-  /** Connect with TLS: docs/encryption.md. `{}` trusts the authorities that Node trusts. */
+  /** Enables TLS; see docs/encryption.md. `{}` trusts the default certificate authorities of Node.js. */
   tls?: ClientTlsOptions | undefined;
-  /** For dialling one endpoint. Default 2,000. */
+  /** The timeout in milliseconds for connecting to one endpoint. Default: 2,000. */
   connectTimeoutMs?: number;
-  /** A replica that is silent for so long is asked for a sign of life, and left when it gives none. Default 1,000. */
+  /**
+   * The client pings a node after this many milliseconds without traffic, and disconnects if the same time passes again
+   * without a response. Default: 1,000.
+   */
   silenceMs?: number;
-  /** Writes, and keys to be read, that wait to be sent; more are refused with ERAFT_OVERLOADED. Default 131,072. */
+  /**
+   * The maximum number of writes, and separately of keys to read, that may be queued for sending. Further calls reject
+   * with `ERAFT_OVERLOADED`. Default: 131,072.
+   */
   queueCommandsMax?: number;
-  /** Their bytes, likewise. Default 64 MiB. */
+  /** The maximum size in bytes of each of those queues. Default: 64 MiB. */
   queueBytesMax?: number;
-  /** For the replicas' logs. */
+  /** A name for this client, which appears in the nodes' logs. */
   name?: string;
-  /** For a cluster with access control: docs/security.md. A function is asked for each connection, so tokens can be rotated. */
+  /**
+   * The access token, for a cluster with access control; see docs/security.md. A function is called for each new
+   * connection, which allows token rotation.
+   */
   token?: TokenSource | undefined;
 }
 
-/** Time, chance and the network, for tests. */
+/** Replacements for the clocks, the random source and the network. Used by tests. */
 export interface ClientEnvironment {
   readonly clock?: Clock;
   readonly deadlines?: Clock;
@@ -42,12 +55,20 @@ export interface ClientEnvironment {
   readonly dial?: Dial;
 }
 
+/**
+ * The connection state of a client. `connecting` also covers reconnecting; calls then wait, up to their timeout.
+ * `closed` is final.
+ */
 export type ClientState = 'connecting' | 'connected' | 'closed';
 
+/** The events that a {@link Client} emits, with their arguments. */
 export type ClientEvents = {
-  /** Another replica leads now. */
+  /** Emitted when the client learns of a new leader. */
   leader: [leader: { readonly id: number; readonly address: string }];
-  /** Calls are taken in every state but `closed`: `close` was called, or the cluster was replaced by another one. */
+  /**
+   * Emitted when the connection state changes. The state becomes `closed` when `close` is called, or when the cluster
+   * has been replaced by another one.
+   */
   state: [state: ClientState];
 };
 
@@ -57,6 +78,17 @@ const CLIENT_DEFAULTS = {
   silenceMs: 1_000,
 } as const;
 
+/**
+ * A {@link KeyValue} store that is accessed over the network. The client finds the leader, follows leader changes,
+ * discovers new nodes and reconnects automatically. An idle client does not keep the process alive.
+ *
+ * A client is bound to one cluster. If that cluster is recreated or restored from a backup, calls reject with
+ * `ERAFT_WRONG_CLUSTER` and a new client must be connected.
+ *
+ * @example
+ * await using client = await Client.connect('10.0.0.1:2460,10.0.0.2:2460');
+ * await client.put('user/1', 'Ada');
+ */
 export class Client extends LinkedKeyValue {
   readonly #doings: Doings;
 
@@ -73,10 +105,17 @@ export class Client extends LinkedKeyValue {
   }
 
   /**
-   * Connects to a cluster; resolves when one replica has said welcome.
+   * Connects to a cluster. Resolves when the handshake with one node has succeeded.
    *
-   * @param endpoints - 'host:port,host:port' or a list: some or all of the replicas
-   * @throws EraftError ERAFT_UNAVAILABLE (nobody answered in time), ERAFT_WRONG_CLUSTER, ERAFT_VERSION, ERAFT_CONFIG, ERAFT_TLS
+   * @param endpoints - The addresses of some or all nodes, as `'host:port,host:port'` or as an array.
+   * @param environment - For tests only.
+   * @returns The connected client. Call `close` when it is no longer needed.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` if no node responds within `timeoutMs`, `ERAFT_UNAUTHENTICATED` if
+   *   the token is rejected, `ERAFT_WRONG_CLUSTER` if the nodes belong to another cluster than `options.cluster`,
+   *   `ERAFT_VERSION` if there is no common protocol version, `ERAFT_TLS` if the TLS handshake fails, or `ERAFT_CONFIG`
+   *   if an endpoint or option is invalid.
+   * @example
+   * const client = await Client.connect(['10.0.0.1:2460', '10.0.0.2:2460'], { name: 'billing' });
    */
   static async connect(
     endpoints: string | readonly string[],
@@ -110,42 +149,72 @@ export class Client extends LinkedKeyValue {
     return client;
   }
 
-  /** The replica that led when the client last heard of it. */
+  /** The id and address of the last known leader, or `undefined` if none has been reported yet. */
   get leader(): { readonly id: number; readonly address: string } | undefined {
     return this.#doings.lastLeader;
   }
 
+  /** The current connection state. The `state` event reports changes. */
   get state(): ClientState {
     return this.#doings.state;
   }
 
-  /** Of the cluster: 32 hexadecimal digits. */
+  /** The cluster's id: 32 hexadecimal digits. */
   get clusterId(): string {
     return this.#doings.cluster;
   }
 
+  /**
+   * Adds a listener for one of the {@link ClientEvents}.
+   *
+   * @returns This client.
+   * @example
+   * client.on('state', (state) => console.log(state));
+   */
   on<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
     this.#doings.events.on(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
+  /**
+   * Adds a listener that is removed after its first call.
+   *
+   * @returns This client.
+   * @example
+   * client.once('leader', ({ id, address }) => console.log(id, address));
+   */
   once<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
     this.#doings.events.once(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
+  /**
+   * Removes a listener that was added with `on` or `once`.
+   *
+   * @returns This client.
+   * @example
+   * client.off('state', listener);
+   */
   off<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
     this.#doings.events.off(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
+  /**
+   * Releases the client's locks, ends its watches, waits for pending calls and disconnects. Idempotent.
+   *
+   * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
+   *   reject with `ERAFT_CLOSED`. Default: the client's `timeoutMs`.
+   * @example
+   * await client.close({ timeoutMs: 1_000 });
+   */
   override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
     await super.close(o);
     this.#doings.enter('closed');
   }
 }
 
-/** What the link does, as the client's users see it. */
+/** Turns the transport's notifications into the client's public state and events. */
 class Doings {
   readonly events = new EventEmitter();
   state: ClientState = 'connecting';
@@ -188,15 +257,15 @@ class Doings {
     emitSafely(this.events, 'state', state);
   }
 
-  /** Keeps the process alive while it waits. */
+  /** Resolves on the first successful handshake. Keeps the process alive while it waits. */
   async firstWelcome(clock: Clock, timeoutMs: number): Promise<void> {
     if (this.state === 'connected') return;
     await new Promise<void>((resolve, reject) => {
       const timer = clock.after(timeoutMs, () => {
         const reasons = [...this.#reasons.values()];
-        const why = reasons.map(({ message }) => message).join('; ') || 'none has answered yet';
+        const why = reasons.map(({ message }) => message).join('; ') || 'no node has responded yet';
         const cause = reasons.at(-1);
-        reject(new EraftError('ERAFT_UNAVAILABLE', `no replica was reached within ${timeoutMs} ms: ${why}`, { cause }));
+        reject(new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${why}`, { cause }));
       });
       this.#onWelcome = () => {
         timer.cancel();

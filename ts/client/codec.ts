@@ -1,12 +1,14 @@
-// From bytes to what a view of the store hands out.
+// Decodes stored bytes into the key and value types that the caller selected with `as()`.
 import { type Bytes, copyBytes, type OwnBytes } from '../base/bytes.js';
 import type { E, Encoding } from './key-value.js';
 
 const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** Bytes given to `key` and `value` are the codec's to keep. */
+/**
+ * Decoders for keys and values. `key` and `value` take ownership of their argument, and may return it without copying.
+ */
 export interface Codec<K, V> {
-  /** A key that the caller gave, as it is handed out. */
+  /** Copies a key that the caller passed in, and converts it to the result type. */
   keyOf(given: Bytes): K;
   key(bytes: OwnBytes): K;
   value(bytes: OwnBytes): V;
@@ -14,12 +16,12 @@ export interface Codec<K, V> {
 
 const asBytes = (bytes: OwnBytes): OwnBytes => bytes;
 
-/** @throws TypeError for bytes that are not UTF-8 */
+/** @throws TypeError if the bytes are not valid UTF-8. */
 function asText(bytes: Uint8Array): string {
   try {
     return STRICT_TEXT.decode(bytes);
   } catch (cause) {
-    throw new TypeError(`the ${bytes.length} bytes read are not UTF-8 text: read them with as('bytes', 'bytes')`, {
+    throw new TypeError(`cannot decode ${bytes.length} bytes as UTF-8; read them with as('bytes', 'bytes')`, {
       cause,
     });
   }
@@ -34,6 +36,6 @@ export function codecOf<A extends E, B extends E>(key: A, value: B): Codec<Encod
 }
 
 function demandEncoding<A extends E>(name: A): (bytes: OwnBytes) => Encoding[A] {
-  if (!Object.hasOwn(OF, name)) throw new TypeError(`the encodings are 'utf8' and 'bytes', not ${String(name)}`);
+  if (!Object.hasOwn(OF, name)) throw new TypeError(`encoding must be 'utf8' or 'bytes', got ${String(name)}`);
   return OF[name];
 }

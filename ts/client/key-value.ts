@@ -1,4 +1,4 @@
-// The interface of a store, wherever it lives: `Store` (in this process) and `Client` (over the network) implement it.
+// The public key-value API. `Store` (embedded) and `Client` (over the network) both implement it.
 import type { Bytes, OwnBytes } from '../base/bytes.js';
 import type { ClusterStatus } from '../proto/status.js';
 
@@ -6,133 +6,229 @@ export type { Bytes } from '../base/bytes.js';
 export type { ClusterStatus, PeerStatus, ReplicaRole, ReplicaStatus } from '../proto/status.js';
 
 /**
- * How keys or values come out: as bytes, or as text (strictly UTF-8, else a TypeError).
+ * Maps each encoding name to the type in which keys or values are returned. With `utf8`, reading bytes that are not
+ * valid UTF-8 causes a `TypeError`.
  *
- * Bytes are plain Uint8Arrays that nobody writes to again. Those of up to 1 KiB that came together may lie in one ArrayBuffer,
- * of at most 4 KiB, which lives as long as one of them; longer ones have memory of their own. So look at `byteOffset` before
- * you touch `buffer`, and copy (`bytes.slice()`) before you transfer it.
+ * With `bytes`, results are plain `Uint8Array`s that eraft never modifies. Results of up to 1 KiB may share an
+ * `ArrayBuffer` of at most 4 KiB, which stays allocated while any of them is referenced; larger results have their own
+ * buffer. Respect `byteOffset` when you use `buffer`, and copy with `bytes.slice()` before you transfer it.
  */
 export type Encoding = { utf8: string; bytes: OwnBytes };
+/** The name of an encoding: `'utf8'` or `'bytes'`. See {@link KeyValue.as}. */
 export type E = keyof Encoding;
 
+/** A key with its value and revision. */
 export interface Entry<K, V> {
+  /** The key, in the handle's key encoding. */
   readonly key: K;
+  /** The value, in the handle's value encoding. */
   readonly value: V;
-  /** Of the command that wrote this value last. Rises with every write to the key; says nothing about keys of other shards. */
+  /**
+   * The revision of the write that last changed the key. It increases with every write to the key. Revisions of
+   * different shards are not comparable.
+   */
   readonly revision: number;
 }
 
+/** Options that every call accepts. */
 export interface CallOptions {
-  /** Gives the call up: it rejects with an EraftError named AbortError, `outcome` says what became of a write. */
+  /**
+   * Cancels the call, which then rejects with `ERAFT_ABORTED` (the error's `name` is `AbortError`). For a write, the
+   * error's `outcome` says whether it may have been applied.
+   */
   signal?: AbortSignal | undefined;
-  /** 1 to 2^31 - 1, counted from this call. Default 5,000. */
+  /** The timeout in milliseconds, from 1 to 2^31 - 1. Default: the `timeoutMs` of the store or client, or 5,000. */
   timeoutMs?: number | undefined;
 }
 
+/** Options for reads. */
 export interface ReadOptions extends CallOptions {
-  /** `linearizable` (default): sees every write that was answered before the call. `stale`: from any replica, at once. */
+  /**
+   * `linearizable` (the default) sees every write that was acknowledged before the call. `stale` reads from any replica
+   * without contacting a quorum, and may return old data.
+   */
   consistency?: 'linearizable' | 'stale';
-  /** The answer is at least as new as this revision. It means something within a shard: take that of a write to the same key. */
+  /**
+   * Makes a stale read wait until the replica has applied this revision. Revisions are per shard, so pass the revision
+   * of an earlier write to the same key.
+   */
   minRevision?: number;
 }
 
-/** A range of keys in unsigned bytewise order (which differs from JavaScript's `<` for some strings). */
+/**
+ * Options for {@link KeyValue.scan}. A key must satisfy all bounds that are given; without bounds, all keys match. Keys
+ * are compared as unsigned bytes, which differs from JavaScript's `<` for some strings. Each bound has at most 4,096
+ * bytes.
+ */
 export interface ScanOptions extends ReadOptions {
+  /** Only keys that start with this prefix. */
   prefix?: Bytes;
+  /** Only keys greater than or equal to this one. */
   gte?: Bytes;
+  /** Only keys greater than this one. */
   gt?: Bytes;
+  /** Only keys less than this one. */
   lt?: Bytes;
+  /** Only keys less than or equal to this one. */
   lte?: Bytes;
-  /** From the last key to the first. */
+  /** Iterates in descending key order. */
   reverse?: boolean;
-  /** The most entries to return. */
+  /** The maximum number of entries. Default: no limit. */
   limit?: number;
-  /** The most bytes that one page may have. Default 256 KiB. */
+  /** The maximum size of one page in bytes, up to 4 MiB. Default: 256 KiB. */
   pageBytes?: number;
-  /** Leaves the values away: they come back empty. */
+  /** Skips loading the values, which are returned empty. */
   keysOnly?: boolean;
   /**
-   * All pages show one moment; fails with ERAFT_SNAPSHOT_LOST when it cannot be kept. Without it, each page is of its own.
-   * Over several shards, their writes wait a few milliseconds while it begins, and it is linearizable even if `stale` is asked for.
+   * Reads all pages from one point-in-time snapshot. By default, each page shows the data at the time when it is
+   * fetched. The scan fails with `ERAFT_SNAPSHOT_LOST` if the snapshot expires or its node becomes unreachable.
+   *
+   * If the range spans several shards, their writes pause for a few milliseconds while the snapshot is taken, and the
+   * scan is linearizable even with `consistency: 'stale'`.
    */
   snapshot?: boolean;
 }
 
+/** Options for `put` and `delete`. */
 export interface WriteOptions extends CallOptions {
-  /** Waits for the old entry and returns it. */
+  /**
+   * Also returns the entry that the write replaced or deleted. The write then has to wait for that entry to be read.
+   */
   previous?: boolean;
 }
 
+/** The option for writes that make a key expire. */
 export interface Expiring {
-  /** The key is gone after so many milliseconds, at least 1. Time in which its shard has no leader does not count. */
+  /**
+   * The time to live in milliseconds; an integer of at least 1. A key never expires early, but may expire late: time
+   * during which its shard has no leader does not count.
+   */
   ttlMs?: number | undefined;
 }
 
-/** One key, or a range as in `scan`. Neither: all keys. `timeoutMs` is for its beginning alone. */
+/**
+ * Options for {@link KeyValue.watch}. Give either `key` or a range as in `scan`; with neither, all keys are watched.
+ * `timeoutMs` applies only to starting the watch.
+ */
 export interface WatchOptions extends CallOptions, Pick<ScanOptions, 'prefix' | 'gte' | 'gt' | 'lt' | 'lte'> {
+  /** Watches only this key. Cannot be combined with a range. */
   key?: Bytes;
-  /** First a put for each key that is there, then `ready`, without a gap to the changes. Where history is lost: `reset`, and the same again. */
+  /**
+   * Starts with a `put` for every existing key, followed by `ready`. No change is missed in between. If the watch later
+   * falls too far behind, it emits `reset` and sends all keys again instead of failing.
+   */
   initial?: boolean | undefined;
-  /** Goes on behind the batch that had this one, of a watch of the same keys. */
+  /** Resumes after the batch that carried this cursor. The cursor must come from a watch of the same key or range. */
   cursor?: string | undefined;
 }
 
-/** `reset`: forget all keys, they are told anew. `ready`: all that was there has been told. Both come only with `initial`. */
+/**
+ * An event of a watch.
+ *
+ * - `put`: the key was written. `value` is the whole new value, also after an append or increment.
+ * - `delete`: the key was deleted or has expired.
+ * - `ready`: all existing keys have been sent. Only with `initial`.
+ * - `reset`: changes were missed. Discard your copy of the keys; they are all sent again. Only with `initial`.
+ */
 export type Change<K, V> =
   | { readonly type: 'put'; readonly key: K; readonly value: V; readonly revision: number }
   | { readonly type: 'delete'; readonly key: K; readonly revision: number }
   | { readonly type: 'reset' }
   | { readonly type: 'ready' };
 
+/** Changes that arrived together, and the position after them. */
 export interface ChangeBatch<K, V> {
-  /** None in the first batch, which says that the watch has begun, and where only the cursor has moved. */
+  /**
+   * The changes. Empty in the first batch, which signals that the watch has started, and in batches that only advance
+   * the cursor.
+   */
   readonly changes: readonly Change<K, V>[];
+  /** An opaque position. Pass it as {@link WatchOptions.cursor} to resume after this batch. */
   readonly cursor: string;
 }
 
+/** A stream of changes, returned by {@link KeyValue.watch}. Leave the loop to end it. */
 export interface Watch<K, V> extends AsyncIterable<Change<K, V>> {
-  /** The same changes as they arrive together, with cursors. */
+  /**
+   * Returns the same changes in batches, each with a cursor for resuming.
+   *
+   * @example
+   * for await (const { changes, cursor } of kv.watch({ prefix: 'user/' }).batches()) console.log(changes, cursor);
+   */
   batches(): AsyncIterable<ChangeBatch<K, V>>;
 }
 
+/** Options for {@link KeyValue.lock}. */
 export interface LockOptions {
-  /** A holder or waiter that is not heard of for so long is passed over. At least 100; default 10,000. */
+  /**
+   * A holder loses the lock, and a waiter its place in the queue, after this many milliseconds without a renewal. At
+   * least 100. Default: 10,000.
+   */
   ttlMs?: number | undefined;
-  /** What `holder` and `watch` show while it is held. Default: empty. */
+  /** The value of the lock's key while it is held, as seen by `holder` and `watch`. Default: empty. */
   value?: Bytes | undefined;
-  /** Ends the wait; later it releases the lock. */
+  /** Cancels the wait for the lock. If the lock is already held, aborting releases it. */
   signal?: AbortSignal | undefined;
-  /** How long to wait for it. Default: for ever. */
+  /** How long to wait for the lock, in milliseconds. Default: no limit. */
   timeoutMs?: number | undefined;
-  /** false: give up at once if somebody holds it, or waits for it. */
+  /**
+   * If false, rejects with `ERAFT_LOCK_TAKEN` instead of waiting when the lock is held or has waiters. Default: true.
+   */
   wait?: boolean | undefined;
 }
 
-/** A lock that is held. It is renewed in the background, and keeps the process alive. */
+/**
+ * A held lock. It is renewed in the background and keeps the process alive until it is released. Supports `await
+ * using`.
+ */
 export interface Held extends AsyncDisposable {
-  /** Higher than that of each earlier holder. Give it to whatever the lock protects: a process that stands still notices no loss. */
+  /**
+   * The fencing token, which is greater than that of every earlier holder. Have the protected resource check it,
+   * because a paused process can lose the lock without noticing.
+   */
   readonly token: number;
-  /** Aborts when it is no longer held, for whichever reason; in a process that runs, before anybody else can hold it. */
+  /**
+   * Aborts when the lock is released or lost. Unless the process is paused, this happens before another client can
+   * acquire the lock.
+   */
   readonly lost: AbortSignal;
-  /** Idempotent, and never rejects: if the cluster cannot be told, the lock is free after `ttlMs`. */
+  /**
+   * Releases the lock. Idempotent, and never rejects: if the cluster is unreachable, the lock expires after `ttlMs`.
+   */
   release(): Promise<void>;
 }
 
-/** `revision: 0`: no entry. */
+/**
+ * A condition on one key, for `compareAndSwap` and `transact`. It has exactly one of these fields:
+ *
+ * - `revision`: the key has this revision. Zero means that the key does not exist.
+ * - `value`: the key exists and has this value.
+ * - `exists`: the key exists (true) or does not exist (false).
+ */
 export type Condition = { key: Bytes } & ({ revision: number } | { value: Bytes } | { exists: boolean });
 
+/**
+ * One write in a transaction. The field `put`, `append`, `delete` or `increment` holds the key, and the operation
+ * behaves like the {@link KeyValue} method of that name.
+ */
 export type Operation =
   | ({ put: Bytes; value: Bytes } & Expiring)
   | { append: Bytes; value: Bytes }
   | { delete: Bytes }
   | ({ increment: Bytes; by: number } & Expiring);
 
+/** The result of `put` or `delete`. */
 export interface Written<T> {
+  /** The revision of this write. */
   readonly revision: number;
+  /** The entry before the write. Present only if the option `previous` was set and the key existed. */
   readonly previous?: T | undefined;
 }
 
-/** A failed condition is an answer: `index` is its place among the conditions, `current` the entry that it found. */
+/**
+ * The result of `compareAndSwap` or `transact`. A failed condition is not an error: `ok` is false, nothing was written,
+ * and `failed` lists each failed condition with its `index` and the key's `current` entry.
+ */
 export type Decision<T> =
   | { ok: true; revision: number }
   | { ok: false; failed: readonly { index: number; current: T | undefined }[] };
@@ -140,58 +236,233 @@ export type Decision<T> =
 /**
  * A replicated, ordered key-value store.
  *
- * Every method rejects with an EraftError (docs/errors.md), or a TypeError or RangeError for a wrong argument; none
- * throws. Keys have 1 to 4,096 bytes, values up to 1 MiB.
+ * Keys have 1 to 4,096 bytes and values up to 1 MiB. Both may be passed as a `Uint8Array` or as a string, which is
+ * stored as UTF-8. Arguments are copied before the call returns. A write resolves once it is durable on a quorum. Calls
+ * made in the same event-loop turn are sent as a batch, and writes to one key are applied in call order.
+ *
+ * Methods never throw synchronously, except for `as`. They reject with a `TypeError` or `RangeError` for an invalid
+ * argument, and otherwise with an {@link EraftError} (see docs/errors.md). These codes are common to all methods:
+ *
+ * - `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE`, `ERAFT_VALUE_TOO_LARGE`: a size limit was violated.
+ * - `ERAFT_UNAVAILABLE`, `ERAFT_OVERLOADED`, `ERAFT_READ_TIMEOUT`: nothing was changed, and it is safe to retry.
+ * - `ERAFT_TIMEOUT`, `ERAFT_OUTCOME_UNKNOWN`: the write may have been applied. Read the key before you retry.
+ * - `ERAFT_ABORTED`, `ERAFT_CLOSED`: the call was cancelled. The error's `outcome` says whether a write may have been
+ *   applied.
+ *
+ * @typeParam K - The type of returned keys.
+ * @typeParam V - The type of returned values.
+ * @typeParam T - The type of returned entries.
  */
 export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entry<K, V>> extends AsyncDisposable {
+  /**
+   * Reads the value of `key`. The read is linearizable unless `options.consistency` is `'stale'`.
+   *
+   * @returns The value, or `undefined` if the key does not exist.
+   * @throws {@link EraftError} `ERAFT_READ_TIMEOUT` if there is no response within `timeoutMs`.
+   * @example
+   * const name = await kv.get('user/1');
+   */
   get(key: Bytes, o?: ReadOptions): Promise<V | undefined>;
+  /**
+   * Reads the value of `key` together with its revision, which can be used in a condition.
+   *
+   * @returns The entry, or `undefined` if the key does not exist.
+   * @example
+   * const entry = await kv.getEntry('user/1');
+   * console.log(entry?.value, entry?.revision);
+   */
   getEntry(key: Bytes, o?: ReadOptions): Promise<T | undefined>;
-  /** All of one moment. Keys of several shards are read linearizably, even if `stale` is asked for. */
+  /**
+   * Reads several keys atomically, at one point in time. If they are in several shards, the read is linearizable even
+   * with `consistency: 'stale'`.
+   *
+   * @param keys - Up to 16,384 keys.
+   * @returns One entry per key, in the same order; `undefined` for a key that does not exist.
+   * @throws {@link EraftError} `ERAFT_BATCH_TOO_LARGE` if there are too many keys, or `ERAFT_FRAME_TOO_LARGE` if the
+   *   response would exceed 4 MiB.
+   * @example
+   * const [ada, grace] = await kv.getMany(['user/1', 'user/2']);
+   */
   getMany(keys: readonly Bytes[], o?: ReadOptions): Promise<(T | undefined)[]>;
+  /**
+   * Checks whether `key` exists, without transferring its value.
+   *
+   * @example
+   * if (await kv.has('user/1')) console.log('found');
+   */
   has(key: Bytes, o?: ReadOptions): Promise<boolean>;
-  /** Each iteration starts anew. `pages()`: the same, page by page; `timeoutMs` is for each page. */
+  /**
+   * Iterates over a range of keys in order, fetching one page at a time. Each iteration starts a new scan. Errors,
+   * including invalid options, are thrown by the iteration.
+   *
+   * @param options - The range, direction and limit. Default: all keys. `timeoutMs` applies to each page.
+   * @returns An iterable of entries. Its `pages()` method yields the same entries in non-empty arrays.
+   * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if `options.snapshot` is set and the snapshot is lost. Start the
+   *   scan again.
+   * @example
+   * for await (const { key, value } of kv.scan({ prefix: 'user/' })) console.log(key, value);
+   */
   scan(o?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
   /**
-   * Every change once, and those of a key in order: from this call on, or from behind `cursor`. It outlasts restarts, elections, splits
-   * and moves, and ends when the store is closed. Each iteration starts at the same place.
+   * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
+   * once, and the changes of one key are delivered in order.
    *
-   * @throws ERAFT_HISTORY_LOST without `initial`, when it is more than 10 minutes or 128 MiB behind the changes of a shard
+   * The watch survives node restarts, elections, and shard splits and moves. It ends when the loop is left or the store
+   * is closed. Every iteration of the returned object starts at the same position.
+   *
+   * @returns An iterable of changes. Its `batches()` method also yields cursors.
+   * @throws {@link EraftError} `ERAFT_HISTORY_LOST` if the watch falls more than 10 minutes or 128 MiB of changes
+   *   behind a shard, unless `options.initial` is set.
+   * @example
+   * for await (const change of kv.watch({ prefix: 'config/' })) {
+   *   if (change.type === 'put') console.log(change.key, change.value);
+   * }
    */
   watch(o?: WatchOptions): Watch<K, V>;
-  /** Without `ttlMs` the key lasts, whatever time it had. */
+  /**
+   * Stores `value` under `key`, replacing any existing value.
+   *
+   * @param options.ttlMs - The time to live in milliseconds. If omitted, the key does not expire, even if it had a TTL.
+   * @param options.previous - Also returns the replaced entry.
+   * @returns The revision of this write.
+   * @throws {@link EraftError} `ERAFT_VALUE_TOO_LARGE` if the value exceeds 1 MiB.
+   * @example
+   * const { revision } = await kv.put('session/7', 'ada', { ttlMs: 60_000 });
+   */
   put(key: Bytes, value: Bytes, o?: WriteOptions & Expiring): Promise<Written<T>>;
-  /** Gives a key so long to live from now on; null: for ever. Value and revision stay. @returns false: there is no such key */
+  /**
+   * Sets or removes the time to live of `key`, without changing its value or revision.
+   *
+   * @param ttlMs - Milliseconds from now, at least 1; or `null` to make the key permanent.
+   * @returns False if the key does not exist.
+   * @example
+   * const exists = await kv.touch('session/7', 60_000);
+   */
   touch(key: Bytes, ttlMs: number | null, o?: CallOptions): Promise<boolean>;
-  /** To an absent key: like put. A key that expires keeps its time. @returns the new length of the value in bytes */
+  /**
+   * Atomically appends `suffix` to the value of `key`. A missing key is created. An existing TTL is kept.
+   *
+   * @returns The new length of the value in bytes, and the revision of this write.
+   * @throws {@link EraftError} `ERAFT_OUT_OF_RANGE` if the value would exceed 1 MiB.
+   * @example
+   * const { length } = await kv.append('log', 'one more line\n');
+   */
   append(key: Bytes, suffix: Bytes, o?: CallOptions): Promise<{ revision: number; length: number }>;
-  /** The value is a decimal integer within +-(2^53 - 1); an absent one counts as 0. `ttlMs` is for a key that has none yet. @param by - default 1 */
+  /**
+   * Atomically adds `by` to the decimal integer stored at `key`. A missing key counts as 0.
+   *
+   * @param by - A safe integer; may be negative. Default: 1.
+   * @param options.ttlMs - The time to live in milliseconds. Applied only if the key has no TTL yet.
+   * @returns The new value, and the revision of this write.
+   * @throws {@link EraftError} `ERAFT_NOT_A_NUMBER` if the stored value is not a decimal integer, or
+   *   `ERAFT_OUT_OF_RANGE` if the result would be outside ±(2^53 - 1).
+   * @example
+   * const { value } = await kv.increment('visits');
+   */
   increment(key: Bytes, by?: number, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }>;
+  /**
+   * Deletes `key`. Deleting a key that does not exist is not an error.
+   *
+   * @param options.previous - Also returns the deleted entry.
+   * @returns The revision of this write.
+   * @example
+   * const { previous } = await kv.delete('user/1', { previous: true });
+   */
   delete(key: Bytes, o?: WriteOptions): Promise<Written<T>>;
   /**
-   * Deletes at most 100,000 keys; more need a limit and several calls.
+   * Deletes the keys in a range. One call deletes at most 100,000 keys in each shard; for a larger range, set `limit`
+   * and call it repeatedly.
    *
-   * Over several shards it is one deletion for each, in order: others may see it half done, and when it fails after keys were
-   * deleted, its outcome is `unknown`.
+   * The deletion is atomic only within a shard. Shards are processed one after another, so other clients can see a
+   * partial result. If the call fails after some keys were deleted, its outcome is `unknown`; call it again to delete
+   * the remainder.
    *
-   * @returns how many keys there were, and the revision of the last deletion
+   * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys. With
+   *   `limit` and `reverse`, keys are deleted from the end of the range.
+   * @returns The number of deleted keys, and the revision of the deletion in the last shard.
+   * @throws {@link EraftError} `ERAFT_OUT_OF_RANGE` if a shard has more than 100,000 keys to delete.
+   * @example
+   * const { count } = await kv.deleteRange({ prefix: 'tmp/', limit: 10_000 });
    */
   deleteRange(
     o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
   ): Promise<{ revision: number; count: number }>;
+  /**
+   * Atomically stores `value` under `when.key` if the condition holds.
+   *
+   * @param when - The key, and its expected `revision`, `value` or existence.
+   * @param options.ttlMs - The time to live in milliseconds. If omitted, the key does not expire.
+   * @returns `ok: true` with the revision of the write, or `ok: false` with the current entry in `failed`.
+   * @example
+   * const result = await kv.compareAndSwap({ key: 'owner', exists: false }, 'me');
+   * if (!result.ok) console.log('owned by', result.failed[0]?.current?.value);
+   */
   compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<T>>;
-  /** All operations or, when a condition fails, none. Their keys may be in any shards. */
+  /**
+   * Applies all operations atomically if all conditions hold, and otherwise applies none. The keys may be in different
+   * shards; such a transaction takes two to three times as long.
+   *
+   * @param operations - The writes. Together with the conditions, they must fit in one batch of 16,384 commands and 2
+   *   MiB.
+   * @param options.when - The conditions. Default: none.
+   * @returns `ok: true` with the revision of the transaction, or `ok: false` with the failed conditions.
+   * @throws {@link EraftError} `ERAFT_BATCH_TOO_LARGE` if the transaction exceeds those limits, or `ERAFT_NOT_A_NUMBER`
+   *   or `ERAFT_OUT_OF_RANGE` if an increment or append fails. Nothing is written in these cases.
+   * @example
+   * const { ok } = await kv.transact(
+   *   [{ increment: 'account/1', by: -10 }, { increment: 'account/2', by: 10 }],
+   *   { when: [{ key: 'account/1', value: '100' }] },
+   * );
+   */
   transact(ops: readonly Operation[], o?: CallOptions & { when?: readonly Condition[] }): Promise<Decision<T>>;
   /**
-   * Waits until all who asked before have had the lock. While it is held, `name` is a key whose revision is the token.
+   * Acquires the distributed lock `name`. Waiters are served in FIFO order. Locks are not re-entrant.
    *
-   * @throws ERAFT_LOCK_TAKEN after `timeoutMs`
+   * @param name - The key under which the lock is stored while it is held; do not use it for data. The key's revision
+   *   is the fencing token.
+   * @returns A handle that renews the lock in the background until `release()` is called.
+   * @throws {@link EraftError} `ERAFT_LOCK_TAKEN` if the lock is still taken after `timeoutMs`, or `ERAFT_UNAVAILABLE`
+   *   if the cluster did not respond in that time.
+   * @example
+   * await using lock = await kv.lock('report/lock');
+   * await kv.transact([{ put: 'report/text', value: 'done' }], { when: [{ key: 'report/lock', revision: lock.token }] });
    */
   lock(name: Bytes, o?: LockOptions): Promise<Held>;
-  /** undefined: the lock is free. */
+  /**
+   * Looks up the current holder of the lock `name`.
+   *
+   * @returns The `value` that the holder passed to `lock` and its fencing token, or `undefined` if the lock is free.
+   * @example
+   * const leader = await kv.holder('leader');
+   */
   holder(name: Bytes, o?: ReadOptions): Promise<{ value: V; token: number } | undefined>;
-  /** The same store, other types. It shares everything with this one: closing either closes both. */
+  /**
+   * Returns a typed handle on the same store, which returns keys and values in the given encodings. All handles share
+   * one connection, so closing one closes them all.
+   *
+   * @param key - `'utf8'` to return keys as strings, or `'bytes'` to return them as `Uint8Array`s.
+   * @param value - The same choice for values.
+   * @throws `TypeError` if an encoding is unknown.
+   * @example
+   * const kv = client.as('utf8', 'utf8');
+   */
   as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]>;
+  /**
+   * Returns the status of the cluster and of its nodes.
+   *
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` if there is no response within `timeoutMs`.
+   * @example
+   * const { leader, nodes } = await kv.status();
+   */
   status(o?: CallOptions): Promise<ClusterStatus>;
-  /** Waits for pending calls, then rejects what is left with ERAFT_CLOSED. Idempotent. @param o.timeoutMs - default 5,000 */
+  /**
+   * Releases held locks, ends watches, waits for pending calls and closes the store. Later calls reject with
+   * `ERAFT_CLOSED`. Idempotent.
+   *
+   * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
+   *   reject with `ERAFT_CLOSED`. Default: the `timeoutMs` of the store or client, or 5,000.
+   * @example
+   * await kv.close({ timeoutMs: 1_000 });
+   */
   close(o?: { timeoutMs?: number | undefined }): Promise<void>;
 }

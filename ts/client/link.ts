@@ -1,69 +1,94 @@
-// ts/client: the KeyValue interface over a link that comes and goes.
+// The interface between the client and its connection to the cluster. This is the place to start reading ts/client.
 //
-// In:   calls of one event-loop turn. Out: whole frames on a Link, at the turn's end; promises settled by answers.
-// How:  view.ts takes calls. In writes/ and reads/, router.ts finds the group that has their keys (shards.ts), and pipeline.ts gathers,
-//       sends and repeats those of one group. channel.ts matches answers. watches/ follows changes, admin/ runs the cluster.
-// Not:  consensus, storage, native code: `eraft/client` is to be loaded anywhere.
-// May import: ts/base, ts/proto. Clocks and chance are handed in; timing is tested in virtual time.
-// Start here, then linked-key-value.ts; client.ts and network/ are the way over the network.
+// ts/client implements the KeyValue API over a transport that can disconnect and reconnect at any time. The calls of
+// one event-loop turn are batched into frames at the end of that turn, and responses settle their promises:
+//
+// 1. view.ts validates each call.
+// 2. writes/router.ts and reads/router.ts find the shard that has its keys, using the shard map in shards.ts.
+// 3. One pipeline per shard (pipeline.ts in both directories) batches, sends and retries the requests.
+// 4. channel.ts matches responses to requests.
+//
+// linked-key-value.ts wires these together. client.ts and network/ provide the WebSocket transport, watches/ implements
+// watches, and admin/ implements cluster and user administration.
+//
+// This module must not import consensus, storage or native code, so that `eraft/client` loads on any platform. Clocks
+// and random sources are injected, so that tests can run in virtual time.
 import type { EraftError } from '../base/errors.js';
 import type { Leader } from '../proto/control-frames.js';
 
-/** What the other side accepts. A Welcome fits. */
+/** The limits of the connected node, as reported in its handshake response (`Welcome`). */
 export interface LinkLimits {
   readonly keyBytesMax: number;
   readonly valueBytesMax: number;
   readonly frameBytesMax: number;
   readonly batchCommandsMax: number;
-  /** Unanswered write frames that it takes, and as many read frames. At least 1. */
+  /** The maximum number of unanswered write frames, and separately of read frames. At least 1. */
   readonly inflightBatchesMax: number;
 }
 
-/** What a link tells. Frames arrive between `up` and `down`, and none that was sent before the last `up` is answered. */
+/**
+ * Notifications from a transport. Frames arrive only between `onUp` and `onDown`, and a request that was sent before
+ * the latest `onUp` never receives a response.
+ */
 export interface LinkEvents {
   up(limits: LinkLimits): void;
-  /** What was sent and is not answered may have arrived, or not. Followed by `up`, `ended` or nothing for long. */
+  /**
+   * The connection was lost or an attempt to connect failed. Unanswered requests may or may not have reached the node.
+   * `onUp` or `onEnded` follows, possibly much later.
+   */
   down(reason: EraftError): void;
-  /** These requests may have arrived, or not, and will not be answered. The link is still up. */
+  /**
+   * The given requests will receive no response, and may or may not have reached the node. The transport is still up.
+   */
   lost(requests: readonly number[], reason: EraftError): void;
-  /** A whole frame, valid during the call. */
+  /** Delivers one complete frame, which is valid only during the call. */
   frame(frame: Uint8Array): void;
-  /** It is down, as its credentials are not accepted. Calls that wait reject with this; the link tries on. */
+  /**
+   * The transport is down because its credentials were rejected. Pending calls reject with `reason`; the transport
+   * keeps retrying.
+   */
   denied?(reason: EraftError): void;
-  /** It has been down for long, and another cluster answers at an endpoint. Watches reject with this; the link tries on. */
+  /**
+   * The transport has been down for a long time, and one endpoint belongs to another cluster. Watches reject with
+   * `reason`; the transport keeps retrying.
+   */
   displaced?(reason: EraftError): void;
-  /** There will be no `up` any more. Every call rejects with this, now and later. */
+  /** The transport has ended permanently. All pending and future calls reject with `reason`. */
   ended(reason: EraftError): void;
 }
 
-/** A way to the cluster: a WebSocket that moves between replicas, or a replica in this process. */
+/**
+ * Carries frames between a client and the cluster: over a WebSocket that can switch nodes, or to a node in the same
+ * process. The in-process transport ignores all routing hints.
+ */
 export interface Link {
-  /** Called once. May call `events.up` before it returns. */
+  /** Starts connecting. Called once. May call `events.onUp` before it returns. */
   open(events: LinkEvents): void;
   /**
-   * Sends a whole frame; only between `up` and `down`. The link never writes to it. The sender writes to its header again
-   * only to send it once more, after it was answered or the link went down.
+   * Sends one complete frame. Allowed only between `onUp` and `onDown`. The transport never modifies the frame. The
+   * sender rewrites its header only to resend it, after a response or a disconnect.
    */
   send(frame: Uint8Array): void;
   /**
-   * Where members of the cluster are: host:port,… A link that can move knows further ways by it.
+   * Reports the client addresses of the cluster's nodes, which the transport can use to reconnect.
    *
-   * @param all - false: there may be others, of whom this replica has not heard since it was started
+   * @param endpoints - A comma-separated list of host:port.
+   * @param isComplete - False if the list may lack nodes that the responding node has not contacted since it started.
    */
   learn(endpoints: string, all: boolean): void;
-  /** An answer named the leader. A link that can move goes there: `down`, then `up`. */
+  /** Reports the leader of the meta group. The transport may reconnect to it, which causes `onDown` and then `onUp`. */
   follow(leader: Leader): void;
-  /** That node leads a group of a shard. A link that can sends it directly what it has to answer. */
+  /** Reports the leader of a shard. The transport may send that shard's requests directly to it. */
   lead(group: number, leader: Leader): void;
   /**
-   * Something needs what the other side holds for this connection: a link that can move stays there, if it can, until what this
-   * returns is called.
+   * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the
+   * node holds state for this connection, such as a read snapshot.
    */
   stay(): () => void;
-  /** The other side knows no leader. A link that can move looks elsewhere when that lasts. */
+  /** Reports that the connected node has no leader. If that lasts, the transport tries another node. */
   leaderless(): void;
-  /** The other side broke the protocol or has failed: leave it, and find another (`down`, later `up`). */
+  /** Disconnects from a node that has failed or violated the protocol, and reconnects: `onDown`, and later `onUp`. */
   fail(reason: EraftError): void;
-  /** No event comes after this. */
+  /** Closes the transport. No events are delivered afterwards. */
   close(): void;
 }

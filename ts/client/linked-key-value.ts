@@ -1,4 +1,4 @@
-// A store at the other end of a link: the one implementation of KeyValue, for `Client` and `Store` alike.
+// The implementation of KeyValue on top of a transport. `Client` and `Store` both extend it.
 import type { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
@@ -24,20 +24,26 @@ import { WriteRouter } from './writes/router.js';
 
 export interface LinkedOptions {
   readonly link: Link;
-  /** Of a replica in this process. */
+  /** Reads synchronously from the memory of a node in this process. Absent for a network client. */
   readonly readAtOnce?: ReadAtOnce;
-  /** Who makes its calls, as tracers are told. Default: they are not told. */
+  /** The source that is reported in trace events. Default: calls are not traced. */
   readonly source?: TraceSource;
-  /** For turns and waits; must not keep the process alive. */
+  /** The clock for turns and retry delays. Its timers must not keep the process alive. */
   readonly clock?: Clock;
-  /** For deadlines of pending calls; keeps the process alive. Tells the same time. */
+  /**
+   * The clock for the deadlines of pending calls. It shows the same time as `clock`, but its timers keep the process
+   * alive.
+   */
   readonly deadlines?: Clock;
   readonly random?: Random;
-  /** Of calls that name none. Default 5,000. */
+  /** The timeout for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number;
-  /** Writes, and keys to be read, that wait to be sent; more are refused with ERAFT_OVERLOADED. Default 131,072. */
+  /**
+   * The maximum number of queued writes, and separately of queued keys to read. Further calls reject with
+   * ERAFT_OVERLOADED. Default: 131,072.
+   */
   readonly queueCommandsMax?: number;
-  /** Their bytes, likewise. Default 64 MiB. */
+  /** The maximum size in bytes of each of those queues. Default: 64 MiB. */
   readonly queueBytesMax?: number;
 }
 
@@ -47,7 +53,7 @@ export const LINKED_DEFAULTS = {
   queueBytesMax: 64 * 1024 * 1024,
 } as const;
 
-/** In force until a link tells what the other side takes. */
+/** The limits that apply until the transport connects and reports those of the node. */
 const LIMITS_UNTIL_UP: LinkLimits = {
   keyBytesMax: LIMITS.keyBytesMax,
   valueBytesMax: LIMITS.valueBytesMax,
@@ -56,10 +62,11 @@ const LIMITS_UNTIL_UP: LinkLimits = {
   inflightBatchesMax: 1,
 };
 
+/** The common base of `Client` and `Store`: the KeyValue methods, plus administration, backups and compaction. */
 export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
-  /** Who belongs to the cluster, and how that is changed. */
+  /** Lists and changes the cluster's nodes and shards. See `Cluster`. */
   readonly cluster: LinkedCluster;
-  /** Who may use the cluster, and with which tokens. */
+  /** Manages users and their tokens. See {@link Users}. */
   readonly users: Users;
   readonly #core: Core;
 
@@ -71,32 +78,42 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
     this.users = new LinkedUsers(core);
   }
 
-  /** For a door that has commands of its own. */
+  /**
+   * Gives a subclass access to the client's internals. The Redis server uses it to submit its own kinds of commands.
+   */
   protected static partsOf(store: LinkedKeyValue): ViewParts {
     return store.#core;
   }
 
   /**
-   * A copy of everything, with every write that was answered before this call: the bytes of the file that `eraft restore` reads.
-   * Any replica makes it, beside its work. An error breaks the stream off; a stream that ends is whole.
+   * Streams a point-in-time backup of all shards, in the file format that `eraft restore` reads. It contains every
+   * write that was acknowledged before the call. The cluster keeps serving requests while the backup is read.
    *
-   * @param o.timeoutMs - for each part of it, not for all
+   * @param options.timeoutMs - Applies to each chunk, not to the whole backup.
+   * @returns The bytes of the backup. If the stream ends without an error, the backup is complete.
+   * @throws {@link EraftError} The stream fails with `ERAFT_SNAPSHOT_LOST` if a node that sends part of the backup
+   *   becomes unreachable. Start a new backup.
+   * @example
+   * await pipeline(Readable.fromWeb(client.backup()), createWriteStream('all.snap'));
    */
   backup(o?: CallOptions): ReadableStream<Uint8Array> {
     return backupStream(this.#core, o);
   }
 
   /**
-   * Has every replica make a snapshot and cut its log behind it, however long that takes.
+   * Makes every node take a snapshot and discard the log up to it, and waits until all have finished.
    *
-   * @returns how it ended at each replica: `made`, `failed` with the `problem`, or `unreachable`
+   * @param options.timeoutMs - Applies to each progress request, not to the whole compaction.
+   * @returns One result per node. Its `state` is `made`, `unreachable`, or `failed` with the cause in `problem`.
+   * @example
+   * for (const { state } of await client.compact()) console.log(state);
    */
   async compact(o?: CallOptions): Promise<readonly Compaction[]> {
     return await compactEverywhere(this.#core, o);
   }
 }
 
-/** Owns the ways to the cluster and the end of them. */
+/** Creates and owns the components that all typed handles of one client share, and shuts them down on close. */
 class Core implements ViewParts, CopyParts {
   readonly source: TraceSource;
   readonly channel: Channel;
@@ -113,7 +130,7 @@ class Core implements ViewParts, CopyParts {
   readonly random: Random;
   readonly secretRandom: Random | undefined;
   readonly atClose = new Set<() => void>();
-  /** Why no call is taken any more. */
+  /** The error for new calls, once the client is closed or its transport has ended. */
   #over: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
@@ -156,7 +173,7 @@ class Core implements ViewParts, CopyParts {
     if (this.#over !== undefined) throw withOutcome(this.#over, 'not-applied');
   }
 
-  /** The link has ended for good. */
+  /** Rejects all pending and future calls, because the transport has ended permanently. */
   #end(reason: EraftError): void {
     this.#over ??= reason;
     this.pending.giveUpAll((outcome) => withOutcome(reason, outcome));
@@ -187,16 +204,19 @@ class Core implements ViewParts, CopyParts {
 }
 
 function closedWith(outcome: Outcome | undefined): EraftError {
-  const told = outcome === 'unknown' ? 'the write may still happen' : 'it changed nothing';
-  return new EraftError('ERAFT_CLOSED', `the store was closed before the call was answered; ${told}`, { outcome });
+  const told = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
+  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${told}`, { outcome });
 }
 
-/** The same error for a call of which `outcome` is known, whatever the code promises in general. */
+/**
+ * Adapts a connection-level error to one call, so that a write that may have been applied is never reported as not
+ * applied.
+ */
 function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
   const fact = ERRORS[error.code].outcome;
   if (fact === 'varies') return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
   if (outcome === 'unknown' && fact !== 'unknown') {
-    return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write may have happened: it was sent, then ${error.message}`, {
+    return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was sent and may have been applied: ${error.message}`, {
       cause: error,
     });
   }

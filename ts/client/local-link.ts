@@ -1,4 +1,4 @@
-// A link that ends in the same process: frames go to the service of a replica by a call, answers come back by another.
+// The transport to a node in the same process. Requests and responses are passed by function calls.
 import type { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { Room } from '../base/room.js';
@@ -6,16 +6,19 @@ import { setImmediate } from '../base/timers.js';
 import { isAboutReplica } from './channel.js';
 import type { Link, LinkEvents, LinkLimits } from './link.js';
 
-/** The replica's side, as far as a link sees it. */
+/** The part of a node's key-value service that the transport uses. */
 export interface FrameService {
-  /** frame: valid only during the call. from: gets the answer, during the call or later. */
+  /**
+   * Handles one request. `frame` is valid only during the call. The response goes to `connection`, during the call or
+   * later.
+   */
   handle(
     frame: Uint8Array,
     from: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly room: Room },
   ): void;
 }
 
-/** What a Welcome would say. */
+/** The limits that a network client would receive in the handshake. */
 const LOCAL_LIMITS: LinkLimits = {
   keyBytesMax: LIMITS.keyBytesMax,
   valueBytesMax: LIMITS.valueBytesMax,
@@ -24,14 +27,20 @@ const LOCAL_LIMITS: LinkLimits = {
   inflightBatchesMax: LIMITS.sessionWindow,
 };
 
-/** No handshake, no leader to follow (the replica forwards), and never down, unless an answer was malformed or its service has gone. */
+/**
+ * Needs no handshake and does not follow the leader, because the local node forwards requests. It goes down only after
+ * a malformed response, or while its service is detached.
+ */
 export class LocalLink implements Link {
   #service: FrameService | undefined;
   #end: LocalEnd | undefined;
   readonly #room: () => Room;
   #events: LinkEvents | undefined;
 
-  /** room: for answers to whoever uses this link. Default: any, as the answers are theirs to hold. */
+  /**
+   * @param sendCapacity - Returns how large a response may be. Default: unlimited, because responses go directly to the
+   *   caller.
+   */
   constructor(service: FrameService | undefined, room: () => Room = () => 'any') {
     this.#service = service;
     this.#room = room;
@@ -44,14 +53,14 @@ export class LocalLink implements Link {
     events.up(LOCAL_LIMITS);
   }
 
-  /** Its service has gone: it is down until `arrive`. */
+  /** Detaches the service. The transport is down until `attach` is called. */
   leave(reason: EraftError): void {
     this.#service = undefined;
     this.#drop();
     this.#events?.down(reason);
   }
 
-  /** The same replica is reached through this from now on. */
+  /** Attaches a new service for the same node, and brings the transport up. */
   arrive(service: FrameService): void {
     this.#service = service;
     if (this.#events !== undefined) this.open(this.#events);
@@ -62,30 +71,30 @@ export class LocalLink implements Link {
   }
 
   learn(): void {
-    // There is only this replica.
+    // There is no other node to connect to.
   }
 
   follow(): void {
-    // A replica forwards to the leader by itself.
+    // The local node forwards requests to the leader.
   }
 
   lead(): void {
-    // Likewise.
+    // The local node forwards requests to the shard's leader.
   }
 
   stay(): () => void {
-    return () => undefined; // it never moves
+    return () => undefined; // This transport never switches nodes.
   }
 
   leaderless(): void {
-    // There is no other replica to go to.
+    // There is no other node to connect to.
   }
 
   fail(reason: EraftError): void {
     const events = this.#events;
     if (events === undefined) return;
     if (isAboutReplica(reason)) {
-      this.end(reason); // there is no other replica, and this one answers nothing any more
+      this.end(reason); // The only node has stopped serving, so reconnecting cannot help.
       return;
     }
     this.#drop();
@@ -95,7 +104,7 @@ export class LocalLink implements Link {
     });
   }
 
-  /** The replica has failed: every call rejects with this, now and later. */
+  /** Ends the transport because the node has failed. All pending and future calls reject with `reason`. */
   end(reason: EraftError): void {
     const events = this.#events;
     this.close();
@@ -113,7 +122,10 @@ export class LocalLink implements Link {
   }
 }
 
-/** Who the service answers: one for each time that the link is up, so that a late answer finds nobody. */
+/**
+ * Receives the service's responses. A new one is created each time the transport comes up, so that late responses to an
+ * earlier connection are dropped.
+ */
 class LocalEnd {
   alive = true;
   readonly #events: LinkEvents;

@@ -1,12 +1,12 @@
-// One request for a lock: it waits for its turn, holds the lock, and gives it back.
+// The client side of a distributed lock: waits in the queue, renews the lock while it is held, and releases it.
 //
-// SAFETY: a holder that runs hears of its loss before anybody else can hold the lock.
+// SAFETY: a running holder learns that it has lost the lock before another client can acquire it.
 // Claim:   `lost` aborts less than `ttlMs` after the last confirmed renewal was sent.
-// Why:     the cluster counts `ttlMs` of log time from the record of that renewal, which was made later. Log time is never faster than the
-//          clock of a leader.
-// Rests:   clocks differ in speed, and timers are late, by less than a fifth of `ttlMs` together.
-// Not:     a process that stands still. Against that only the token protects.
-// Checked: test/scenarios/locks.test.ts
+// Why:     the cluster counts `ttlMs` of log time from that renewal's log entry, which was created after the renewal
+//          was sent. Log time never advances faster than the leader's clock.
+// Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
+//          process; only the fencing token protects against that.
+// Tested:  test/scenarios/locks.test.ts
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -21,17 +21,22 @@ import { shown } from './shown.js';
 import { askHistory, type HistoryParts, isHistoryLost, mayPass, pause, type Told, tell } from './watches/history.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
-/** Parts of the time to live: after which it is renewed, and for which its holder relies on it. */
+/** Fractions of the TTL: the holder renews after the first, and considers the lock lost after the second. */
 const RENEW_AFTER = 0.25;
 const RELY_FOR = 0.8;
 const PAUSE_MS = 50;
-/** A grant that has used up half of its time on the way is asked for again, which keeps the lock from others. */
+/**
+ * A grant that arrives after half of its TTL has passed is requested again. Such retries block other clients, so their
+ * number is limited.
+ */
 const LATE_GRANTS_MAX = 3;
-/** Of one request for its turn: one that is given up stays at its replica for so long. */
+/** The longest timeout of one long-poll request. A request that the client abandons stays on the node until then. */
 const WAIT_MS_MAX = 20_000;
 const NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
+/** The fixed fields of the change-log request that waits for a notification that this waiter is next. */
 const TURNS = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0, keysOnly: true, waits: true };
 
+/** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
 export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}): Promise<Held> {
   demandBytes(name, 'name');
   demandNames('lock', o, NAMES);
@@ -45,6 +50,7 @@ export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}
   return await new Claim(parts, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, waits);
 }
 
+/** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
 class Claim {
   readonly #parts: HistoryParts;
   readonly #name: Uint8Array;
@@ -54,7 +60,7 @@ class Claim {
   readonly #stopListening: () => void;
   readonly #onClose = (): void =>
     void this.#end(
-      new EraftError('ERAFT_CLOSED', 'the store was closed, and its locks were given up', { outcome: 'not-applied' }),
+      new EraftError('ERAFT_CLOSED', 'the store was closed, which released its locks', { outcome: 'not-applied' }),
     );
   #reliedOnUntil = 0;
   #timers: readonly Timer[] = [];
@@ -78,7 +84,10 @@ class Claim {
     }
   }
 
-  /** Each request renews its place in the queue. Returns the token. */
+  /**
+   * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
+   * request's place in the queue.
+   */
   async #wait(request: Uint8Array, deadline: number, waits: boolean): Promise<number> {
     const { clock } = this.#parts;
     let isTaken = false;
@@ -100,24 +109,26 @@ class Claim {
         return told.number;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
         throw this.#notTaken(
-          `the cluster takes ${Math.round(clock.now() - sentAt)} ms to answer. Give a ttlMs of many times that`,
+          `the cluster took ${Math.round(clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
         );
       }
     }
     if (isTaken)
       throw new EraftError(
         'ERAFT_LOCK_TAKEN',
-        `the lock ${shown(this.#name)} is taken: somebody holds it or waits for it, or a key of this name was put`,
+        `cannot acquire lock ${shown(this.#name)}: it is held or has earlier waiters, or an ordinary key with this name exists`,
       );
-    const why = failure?.retryable === true ? failure.message : 'the cluster has not answered in time';
+    const why = failure?.retryable === true ? failure.message : 'the cluster did not respond in time';
     throw this.#notTaken(why, failure);
   }
 
   #notTaken(why: string, cause?: unknown): EraftError {
-    return new EraftError('ERAFT_UNAVAILABLE', `you did not get the lock ${shown(this.#name)}: ${why}`, { cause });
+    return new EraftError('ERAFT_UNAVAILABLE', `cannot acquire lock ${shown(this.#name)}: ${why}`, { cause });
   }
 
-  /** Until it is worth asking again: the lock is free for this claim, its shard has split, or it is time. */
+  /**
+   * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `until` is reached.
+   */
   async #turn(place: HistoryPlace, until: number): Promise<void> {
     const { clock, deadlines } = this.#parts;
     const request = { ...place, ...rangeOf({ gte: this.#id, lte: this.#id }), ...TURNS };
@@ -139,7 +150,7 @@ class Claim {
     }
   }
 
-  /** Returns what is worth another attempt, after a pause. */
+  /** Submits a lock command. After a transient error, waits briefly and returns the error instead of throwing it. */
   async #ask(kind: number, value: Uint8Array, deadline: number): Promise<Told | EraftError> {
     const { signal } = this.#over;
     try {
@@ -151,7 +162,10 @@ class Claim {
     }
   }
 
-  /** A request that was sent then has been granted. @throws why this claim has ended */
+  /**
+   * Restarts the renewal and expiry timers after a successful grant or renewal that was sent at `sentAt`. Throws the
+   * abort reason if this request has already ended.
+   */
   #rely(sentAt: number): void {
     this.#over.signal.throwIfAborted();
     const { clock, deadlines } = this.#parts;
@@ -170,23 +184,23 @@ class Claim {
       const sentAt = this.#parts.clock.now();
       const told = await this.#ask(COMMAND.renew, this.#id, this.#reliedOnUntil);
       if (EraftError.is(told)) continue;
-      if (told.number === 0) throw this.#loss('is lost: its key has expired, or somebody has written or deleted it');
+      if (told.number === 0) throw this.#loss('was lost: its key expired, or was overwritten or deleted');
       return this.#rely(sentAt);
     }
   }
 
   #lapse(): void {
-    void this.#end(this.#loss(`is lost: it could not be renewed within ${RELY_FOR * this.#ttlMs} ms`));
+    void this.#end(this.#loss(`was lost: it could not be renewed within ${RELY_FOR * this.#ttlMs} ms`));
   }
 
   #loss(what: string): EraftError {
-    return new EraftError('ERAFT_LOCK_LOST', `the lock ${shown(this.#name)} ${what}. Stop what it protects`);
+    return new EraftError('ERAFT_LOCK_LOST', `lock ${shown(this.#name)} ${what}. Stop the work that it protects`);
   }
 
   #held(token: number): Held {
     const release = (): Promise<void> => this.#end(this.#loss('was released'));
     const lost = (): AbortSignal => {
-      // No timer fires while the caller keeps the event loop busy.
+      // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.
       if (this.#parts.clock.now() >= this.#reliedOnUntil) this.#lapse();
       return this.#over.signal;
     };
@@ -200,7 +214,10 @@ class Claim {
     };
   }
 
-  /** Gives up the lock, or the place in its queue. If the cluster does not hear of that, either ends with its time. */
+  /**
+   * Releases the lock or leaves its queue. If the unlock command is lost, the lock or queue entry expires after its
+   * TTL.
+   */
   async #end(reason: unknown): Promise<void> {
     if (!this.#over.signal.aborted) {
       const { clock, timeoutMs, atClose } = this.#parts;
@@ -211,7 +228,7 @@ class Claim {
       this.#released = tell(this.#parts, command(COMMAND.unlock, this.#name, this.#id), deadline).catch(
         () => undefined,
       );
-      this.#over.abort(reason); // still before the end of the turn, when that is sent
+      this.#over.abort(reason); // Listeners run before the unlock command is sent at the end of the turn.
     }
     await this.#released;
   }

@@ -1,4 +1,4 @@
-// What the pipelines of one client share.
+// The dependencies that all read and write pipelines of one client share.
 import type { Clock, Random } from '../base/clock.js';
 import type { PendingCalls } from './call.js';
 import type { Channel } from './channel.js';
@@ -8,11 +8,11 @@ export interface PipelineParts {
   readonly channel: Channel;
   readonly pending: PendingCalls;
   readonly turn: Turn;
-  /** For waits between attempts. */
+  /** The clock for retry delays. */
   readonly clock: Clock;
   readonly random: Random;
-  /** Chance for secrets; undefined: that of the operating system. */
+  /** The random source for session secrets. If undefined, the operating system's secure generator is used. */
   readonly secretRandom?: Random | undefined;
-  /** How long a frame waits at a replica when no caller waits for it any more. */
+  /** The default timeout. It is also sent with requests for which no caller is waiting. */
   readonly timeoutMs: number;
 }

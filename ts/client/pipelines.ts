@@ -1,32 +1,32 @@
-// One pipeline for each group that is used.
+// Keeps one pipeline for each Raft group that the client uses, and flushes them fairly.
 import type { Shard } from './shards.js';
 
-/** Pipelines without work that are kept: the session in each is worth a round to the cluster, and costs about a kilobyte here. */
+/** The number of idle pipelines to keep. Each costs about 1 KB, and keeping its session saves a round trip. */
 const QUIET_MAX = 1_024;
 
 interface Pipeline {
   readonly group: number;
-  /** It has nothing to do and waits for nothing. */
+  /** True if the pipeline has nothing queued and nothing in flight. */
   readonly isQuiet: boolean;
-  /** Sends what may be sent. */
+  /** Sends as much queued work as the limits allow. */
   flush(): void;
 }
 
 export class Pipelines<P extends Pipeline> {
   readonly #open: (shard: Shard) => P;
   readonly #all = new Map<number, P>();
-  /** The one that has waited longest for its turn is the first. */
+  /** The pipelines with work. The first one has waited longest for a flush. */
   readonly #busy = new Set<P>();
-  /** The one unused for longest is the first. */
+  /** The idle pipelines, least recently used first. */
   readonly #quiet = new Set<P>();
-  /** The one asked for last, since the last flush. */
+  /** Caches the result of the last `getOrCreate` until the next flush. */
   #latest: P | undefined;
 
   constructor(open: (shard: Shard) => P) {
     this.#open = open;
   }
 
-  /** The pipeline of this group, which is about to get something to do. */
+  /** Returns the shard's pipeline and marks it as active. */
   of(shard: Shard): P {
     if (this.#latest?.group === shard.group) return this.#latest;
     let pipeline = this.#all.get(shard.group);
@@ -42,7 +42,9 @@ export class Pipelines<P extends Pipeline> {
     return pipeline;
   }
 
-  /** One more of this group, which `of` does not give. */
+  /**
+   * Creates an additional pipeline for the shard. It is flushed like the others, but `getOrCreate` never returns it.
+   */
   besides(shard: Shard): P {
     const pipeline = this.#open(shard);
     this.#busy.add(pipeline);
@@ -53,24 +55,24 @@ export class Pipelines<P extends Pipeline> {
     return this.#all.get(group);
   }
 
-  /** One for each group that is used. */
+  /** Returns the current pipeline of each group. */
   inUse(): Iterable<P> {
     return this.#all.values();
   }
 
-  /** Also those that have ended and still find out what became of something. */
+  /** Returns all pipelines, including extra and removed ones that still have requests in flight. */
   all(): Iterable<P> {
     return new Set([...this.#all.values(), ...this.#busy]);
   }
 
-  /** Nothing more comes for this one. What it still waits for is answered to it all the same. */
+  /** Stops routing new work to the pipeline. Its outstanding requests still complete. */
   end(pipeline: P): void {
     if (this.#all.get(pipeline.group) === pipeline) this.#all.delete(pipeline.group);
     this.#quiet.delete(pipeline);
     this.#latest = undefined;
   }
 
-  /** @param mayGoOn - false: nobody can send now. Those that had no turn come first the next time */
+  /** Flushes the active pipelines until `canSend` returns false. Those that were skipped go first next time. */
   flush(mayGoOn: () => boolean): void {
     this.#latest = undefined;
     let served = 0;
@@ -85,7 +87,7 @@ export class Pipelines<P extends Pipeline> {
     }
   }
 
-  /** The first `count` of the busy ones have had their turn. */
+  /** Moves the first `count` active pipelines to the end of the order. */
   #putLast(count: number): void {
     let left = count;
     for (const pipeline of this.#busy) {
@@ -97,7 +99,7 @@ export class Pipelines<P extends Pipeline> {
 
   #rest(pipeline: P): void {
     this.#busy.delete(pipeline);
-    if (this.#all.get(pipeline.group) !== pipeline) return; // it has ended
+    if (this.#all.get(pipeline.group) !== pipeline) return; // It has been removed.
     this.#quiet.add(pipeline);
     if (this.#quiet.size <= QUIET_MAX) return;
     const [oldest] = this.#quiet;

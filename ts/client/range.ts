@@ -1,4 +1,4 @@
-// A range of keys as it is asked for, and as it is sent: first inclusive, end exclusive.
+// Converts the range options of the API to half-open key ranges, and provides operations on such ranges.
 import { type Bytes, compareBytes, copyBytes, demandBytes, prefixEnd, successor } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { demandNames } from './options.js';
@@ -13,9 +13,9 @@ export interface RangeOptions {
 }
 
 export interface Range {
-  /** Empty: from the start. */
+  /** The inclusive lower bound. Empty if unbounded. */
   readonly first: Uint8Array;
-  /** Empty: to the end. */
+  /** The exclusive upper bound. Empty if unbounded. */
   readonly end: Uint8Array;
 }
 
@@ -25,8 +25,8 @@ export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
 const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
- * Refuses a deletion whose range may be a slip. A name that is not known, a variable without a value, or no range at all would
- * each delete everything. A second argument is refused, too: a limit in it would be ignored.
+ * Rejects deleteRange arguments that are probably a mistake. A misspelled option, an undefined bound or a missing range
+ * would each delete every key. A second argument is rejected too, because a limit in it would be ignored.
  *
  * @throws TypeError
  */
@@ -38,18 +38,18 @@ export function demandRange(o: RangeOptions, second: unknown): void {
   demandNames('deleteRange', o, OF_DELETION);
   const given = BOUNDS.filter((name) => name in o);
   const unset = given.find((name) => o[name] === undefined);
-  if (unset !== undefined) throw new TypeError(`deleteRange was given ${unset}: undefined`);
+  if (unset !== undefined) throw new TypeError(`deleteRange option ${unset} is undefined`);
   if (given.length === 0 || (given.length === 1 && o.prefix?.length === 0))
-    throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; { gte: "" } is everything');
+    throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
 }
 
-/** A range that holds no key and can be sent. */
+/** A valid range that contains no keys. Callers compare against it by identity. */
 export const EMPTY_RANGE: Range = { first: new Uint8Array([0]), end: new Uint8Array([0]) };
 
 /**
- * The range in which all given bounds hold; EMPTY_RANGE itself when no key can be in it.
+ * Returns the intersection of all given bounds, or the `EMPTY_RANGE` object if it contains no keys.
  *
- * @throws TypeError, ERAFT_KEY_TOO_LARGE
+ * @throws TypeError or ERAFT_KEY_TOO_LARGE for an invalid bound.
  */
 export function rangeOf(o: RangeOptions): Range {
   const firsts: (Uint8Array | undefined)[] = [];
@@ -72,7 +72,10 @@ export function rangeOf(o: RangeOptions): Range {
   return narrowest(firsts, ends);
 }
 
-/** undefined among `firsts`: above every key. */
+/**
+ * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound is above every
+ * key.
+ */
 function narrowest(firsts: readonly (Uint8Array | undefined)[], ends: readonly (Uint8Array | undefined)[]): Range {
   let first: Uint8Array = OPEN;
   for (const candidate of firsts) {
@@ -87,7 +90,7 @@ function narrowest(firsts: readonly (Uint8Array | undefined)[], ends: readonly (
   return compareBytes(first, end) < 0 && end.length > 0 ? { first, end } : EMPTY_RANGE;
 }
 
-/** Whether a key may be in both. */
+/** Returns true if the ranges may have a key in common. */
 export function overlap(a: Range, b: Range): boolean {
   const aEndsFirst = a.end.length > 0 && compareBytes(a.end, b.first) <= 0;
   const bEndsFirst = b.end.length > 0 && compareBytes(b.end, a.first) <= 0;
@@ -98,14 +101,14 @@ export function contains({ first, end }: Range, key: Uint8Array): boolean {
   return compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
 }
 
-/** The part of a range that lies in `shard`, which has at least one of its ends. */
+/** Returns the part of `range` that lies in `shard`. The shard must contain the start or the end of the range. */
 export function partIn(range: Range, shard: Range): Range {
   const first = compareBytes(range.first, shard.first) >= 0 ? range.first : shard.first;
   const endsThere = shard.end.length === 0 || (range.end.length > 0 && compareBytes(range.end, shard.end) <= 0);
   return { first, end: endsThere ? range.end : shard.end };
 }
 
-/** What is left of a range behind `shard` (before it, in reverse). */
+/** Returns the part of `range` after `shard`, or before it if `reverse` is set. */
 export function rangeBeyondShard(range: Range, shard: Range, reverse: boolean): Range {
   if (reverse)
     return compareBytes(range.first, shard.first) < 0 ? { first: range.first, end: shard.first } : EMPTY_RANGE;
@@ -113,7 +116,7 @@ export function rangeBeyondShard(range: Range, shard: Range, reverse: boolean): 
   return goesOn ? { first: shard.end, end: range.end } : EMPTY_RANGE;
 }
 
-/** What is left of a range behind `key` (before it, in reverse). */
+/** Returns the part of `range` after `key`, or before it if `reverse` is set. */
 export function rangeBeyond(range: Range, key: Uint8Array, reverse: boolean): Range {
   if (reverse) return compareBytes(range.first, key) < 0 ? { first: range.first, end: key } : EMPTY_RANGE;
   const first = after(key);

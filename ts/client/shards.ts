@@ -1,7 +1,8 @@
-// Which group has which keys, as far as this client has heard.
+// The client's cache of the shard map: which Raft group serves which keys.
 //
-// It begins with one shard, and asks for the map when a group refuses a key that it should have. Shards only ever split, so the map in
-// which that group still has its whole range is out of date, and any later one is right about the past: nothing has to be forgotten.
+// The client starts with a single shard, and fetches the map when a group rejects a request because of a stale route.
+// Shards only split and never merge, so maps from different nodes can be combined, and a known boundary never has to be
+// discarded.
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
@@ -20,9 +21,13 @@ import type { PipelineParts } from './pipeline-parts.js';
 import { EMPTY_RANGE, type Range } from './range.js';
 import { readExpired } from './reads/call.js';
 
+/** A shard descriptor: a key range and the Raft group that serves it. */
 export interface Shard extends Range {
   readonly group: number;
-  /** The group that begins at its end; its own if it is the last one. */
+  /**
+   * The group of the next shard in key order, or this shard's own group if it is the last. A split changes it, so
+   * requests carry it to let nodes detect a stale route.
+   */
   readonly neighbour: number;
 }
 
@@ -35,7 +40,7 @@ export class Shards implements ChannelUser, Awaiting {
   readonly #listeners: (() => void)[] = [];
   #map = FIRST_MAP;
   #only: Shard | undefined = shardAt(FIRST_MAP, 0);
-  /** Groups of the map that have refused a key of their range: there is a newer map. */
+  /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
   #doubted: Shard[] = [];
   readonly #searches = new Set<Search>();
   #asking = false;
@@ -43,11 +48,12 @@ export class Shards implements ChannelUser, Awaiting {
 
   constructor(parts: PipelineParts) {
     this.#parts = parts;
-    // Writes wait meanwhile, and a node has the new map a turn or two after it has refused the old one.
+    // Retry quickly: writes are blocked in the meantime, and a node has the new map a turn or two after it rejects a
+    // stale route.
     this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 2, mostMs: 500 });
   }
 
-  /** The shard that has all keys, while there is only one. */
+  /** The only shard, or undefined if the map has several. */
   get only(): Shard | undefined {
     return this.#only;
   }
@@ -58,39 +64,43 @@ export class Shards implements ChannelUser, Awaiting {
     return shardAt(this.#map, placeOf(this.#map, bytes));
   }
 
-  /** The shard in which a range begins (in which it ends, in reverse). */
+  /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */
   edgeOf(range: Range, reverse: boolean): Shard {
     if (!reverse || range === EMPTY_RANGE) return this.of(range.first);
     const { shards } = this.#map;
     if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
     const last = placeOf(this.#map, range.end);
-    const isBehind = equalBytes(shards[last]?.start ?? OPEN, range.end); // which is exclusive
+    // The end is exclusive, so that shard is outside the range.
+    const isBehind = equalBytes(shards[last]?.start ?? OPEN, range.end);
     return shardAt(this.#map, isBehind ? last - 1 : last);
   }
 
-  /** Whether the map still has it with this group and range. */
+  /** Returns true if the map still has this shard with the same group and range. */
   isCurrent(shard: Shard): boolean {
     const now = this.of(shard.first);
     return now.group === shard.group && equalBytes(now.end, shard.end);
   }
 
-  /** Whether its group has refused a key that this map gives it. */
+  /** Returns true if the shard's group has rejected a key that this map assigns to it. */
   isDoubted(shard: Shard): boolean {
     return this.#doubted.some(({ group }) => group === shard.group);
   }
 
-  /** Its group has refused a key of its range. Has a newer map fetched, unless that has come meanwhile. */
+  /**
+   * Records that the shard's group has rejected a key in its range, and fetches a newer map unless one has already
+   * arrived.
+   */
   doubt(shard: Shard): void {
     if (this.isCurrent(shard) && !this.isDoubted(shard)) this.#doubted.push(shard);
     this.ask();
   }
 
-  /** Calls `onMap` each time that there is a newer map. */
+  /** Registers a listener that is called whenever the map changes. */
   listen(onMap: () => void): void {
     this.#listeners.push(onMap);
   }
 
-  /** Resolves once the map tells what became of a shard that has refused a key of its range. @throws EraftError, as any read */
+  /** Marks a shard as stale, and resolves once a newer map has replaced it. Rejects with the same errors as a read. */
   renewal(shard: Shard, what: string, deadline: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) throw aborted(signal, undefined);
@@ -108,7 +118,7 @@ export class Shards implements ChannelUser, Awaiting {
       });
       this.#searches.add(search);
       this.#parts.pending.add(search, signal);
-      this.ask(); // a local link has answered before anybody waited
+      this.ask(); // An in-process transport may have responded synchronously, before the waiter was registered.
     });
   }
 
@@ -116,12 +126,12 @@ export class Shards implements ChannelUser, Awaiting {
     return this.#parts.channel.isUp ? this.#lastRefusal : this.#parts.channel.lastReason;
   }
 
-  /** Asks for a newer map, if there is one and somebody waits for it: again and again, until it has come. */
+  /** Fetches the map if a shard is stale. The fetch is repeated while a shard is stale and calls are pending. */
   ask(): void {
     if (this.#doubted.length > 0) this.askOnce();
   }
 
-  /** There may be a newer one. */
+  /** Fetches the map once, even if no shard is known to be stale. */
   askOnce(): void {
     const { channel, timeoutMs } = this.#parts;
     if (this.#asking || this.#backoff.waiting || !channel.isUp) return;
@@ -158,7 +168,7 @@ export class Shards implements ChannelUser, Awaiting {
     }
   }
 
-  /** The node that answered may not have heard yet of what another one has done. */
+  /** Schedules another fetch if a shard is still stale. The responding node may not have learned of the split yet. */
   #askLater(): void {
     this.#asking = false;
     if (this.#doubted.length > 0 && this.#parts.pending.count > 0) this.#backoff.wait(() => this.ask());
@@ -182,7 +192,7 @@ interface SearchParts {
   leave(): void;
 }
 
-/** A scan that has met the end of a shard too early, until it is known where it goes on. */
+/** A scan that hit a stale route and waits for a newer shard map. */
 class Search extends Call {
   readonly parts: SearchParts;
 

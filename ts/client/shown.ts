@@ -3,7 +3,7 @@ import type { Bytes } from '../base/bytes.js';
 
 const SHOWN_MAX = 40;
 
-/** A key for people: text where it is text. */
+/** Formats a key for a message: quoted if it is valid UTF-8, and otherwise in hex. Long keys are truncated. */
 export function shown(key: Bytes): string {
   const bytes = Buffer.from(key);
   if (!isUtf8(bytes)) return `0x${bytes.toString('hex', 0, SHOWN_MAX / 2)}${bytes.length > SHOWN_MAX / 2 ? '…' : ''}`;

@@ -1,4 +1,5 @@
-// A request that is a frame of its own: a page of a scan, the status. Nothing in it writes, so it is sent until it is answered.
+// Requests that are not batched, such as scan pages, watch polls, status and administrative requests. They are safe to
+// repeat, so they are retried until they get a response or time out.
 import { EraftError } from '../base/errors.js';
 import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
@@ -11,25 +12,28 @@ export interface SingleOptions<T> {
   readonly frame: Uint8Array;
   readonly kind: number;
   readonly answerKind: number;
-  /** Default: the first one, for what is not about keys. */
+  /** The target group. Default: the meta group. */
   readonly group?: number;
   /** See `Channel.send`. */
   readonly neighbour?: number;
-  /** Names it in messages. */
+  /** Describes the request in error messages. */
   readonly what: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
-  /** It means something to this generation of the channel only (a pinned view): else ERAFT_SNAPSHOT_LOST. */
+  /**
+   * If set, the request uses a read snapshot and is valid only in this channel generation. After a reconnect it fails
+   * with ERAFT_SNAPSHOT_LOST.
+   */
   readonly generation: number | undefined;
-  /** After this refusal it is not sent again: its caller knows a better way. */
+  /** An error code that is passed to the caller instead of being retried. */
   readonly final?: EraftError['code'] | undefined;
-  /** @throws ERAFT_BAD_REQUEST for a malformed body */
+  /** Decodes the response. @throws ERAFT_BAD_REQUEST if it is malformed. */
   decode(body: Uint8Array): T;
-  /** For an answer that nobody waits for any more. */
+  /** Cleans up a response that arrives after the call has timed out or was aborted. */
   discard?(value: T): void;
 }
 
-/** One such request and its caller. */
+/** One unbatched request, with its retry state. */
 class SingleRequest<T> extends Call implements Awaiting {
   readonly answerKind: number;
   readonly options: SingleOptions<T>;
@@ -65,7 +69,7 @@ class SingleRequest<T> extends Call implements Awaiting {
     }
   }
 
-  /** The link is up: no wait is needed any more. */
+  /** Resends the request immediately after a reconnect. */
   resume(): void {
     this.#backoff.reset();
     this.send();
@@ -105,6 +109,7 @@ class SingleRequest<T> extends Call implements Awaiting {
   }
 }
 
+/** Sends unbatched requests, and resends the pending ones after a reconnect. */
 export class SingleRequests implements ChannelUser {
   readonly #parts: PipelineParts;
   readonly #pending = new Set<SingleRequest<unknown>>();
@@ -113,7 +118,7 @@ export class SingleRequests implements ChannelUser {
     this.#parts = parts;
   }
 
-  /** Sends at once, not at the end of the turn: there is nothing to gather. */
+  /** Sends a request immediately rather than at the end of the turn, because there is nothing to batch. */
   ask<T>(options: SingleOptions<T>): Promise<T> {
     let request: SingleRequest<T> | undefined;
     const answer = new Promise<T>((resolve, reject) => {
@@ -130,7 +135,7 @@ export class SingleRequests implements ChannelUser {
     for (const request of [...this.#pending]) request.resume();
   }
 
-  /** Other calls end at their deadlines. A watch would ask again for ever. */
+  /** Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines. */
   onDisplaced(reason: EraftError): void {
     for (const request of this.#pending) {
       if (request.options.kind === FRAME.watch) this.#parts.pending.reject(request, reason);
@@ -138,13 +143,13 @@ export class SingleRequests implements ChannelUser {
   }
 
   onEnded(): void {
-    // Their calls are given up with all others.
+    // The client cancels all pending calls, including these.
   }
 }
 
 export function snapshotLost(): EraftError {
   return new EraftError(
     'ERAFT_SNAPSHOT_LOST',
-    'the replica that this scan was reading from is gone: start the scan again',
+    'the snapshot was lost because its node or connection is no longer available; start the scan again',
   );
 }

@@ -1,4 +1,4 @@
-// Why a key, a value or a call is refused for its size.
+// Errors for keys, values and batches that violate a size limit.
 import { EraftError } from '../base/errors.js';
 
 export function keyEmpty(): EraftError {
@@ -20,6 +20,6 @@ export function valueTooLarge(bytes: number, bytesMax: number): EraftError {
 }
 
 export function tooLarge(bytes: number, bytesMax: number, unit: 'bytes' | 'commands' | 'keys'): EraftError {
-  const message = `the call makes a batch of ${bytes} ${unit}, at most ${bytesMax} are allowed: divide it`;
+  const message = `the call needs a batch of ${bytes} ${unit}, but the limit is ${bytesMax}; split it into smaller calls`;
   return new EraftError('ERAFT_BATCH_TOO_LARGE', message, unit === 'bytes' ? { bytes, bytesMax } : {});
 }

@@ -1,14 +1,15 @@
-// What a client has on its way over one connection, for all groups together: the other side takes so much, however it is divided.
+// Client-side flow control. A node limits the requests in flight per connection, so all Raft groups share that limit.
 import { EraftError } from '../base/errors.js';
 import { INFLIGHT_BYTES_MAX } from './writes/send-window.js';
 
+/** Counts the frames and bytes in flight for all groups. Reads and writes each have one limiter. */
 export class Traffic {
   frames = 0;
   bytes = 0;
   readonly #framesMax: () => number;
   readonly #isShared: () => boolean;
 
-  /** @param isShared - more groups than one may want to send */
+  /** @param isShared - Returns true if more than one group may be sending. */
   constructor(framesMax: () => number, isShared: () => boolean) {
     this.#framesMax = framesMax;
     this.#isShared = isShared;
@@ -19,9 +20,10 @@ export class Traffic {
   }
 
   /**
-   * Whether one group, with so much on its way, may send another frame.
+   * Returns true if a group with this many frames and bytes in flight may send another frame.
    *
-   * It leaves as much room as it takes: a group that does not answer, as it has lost its majority, holds up none of the others.
+   * With several groups, each must leave as much capacity free as it uses. A group that has lost its quorum and does
+   * not respond therefore cannot block the others.
    */
   admits(frames: number, bytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
@@ -30,7 +32,7 @@ export class Traffic {
   }
 }
 
-/** The part of one group. */
+/** One group's share of an `InflightLimiter`. */
 export class Lane {
   frames = 0;
   bytes = 0;
@@ -59,14 +61,20 @@ export class Lane {
   }
 }
 
-/** A group that has served nothing for so long may have lost its majority. */
+/** A group that has completed no request for this long may have lost its quorum. */
 const SILENT_MS = 500;
 
-/** Since when calls wait for a group in vain. Those for a silent one leave half of the client's queue to other shards. */
+/**
+ * Tracks how long calls have waited for a group without progress. Calls for a stalled group may fill only half of the
+ * client's queue, which leaves the other half to other shards.
+ */
 export class Silence {
   #since = Number.POSITIVE_INFINITY;
 
-  /** A call for the group comes. @param isCrowded - half of the queue is taken. @throws ERAFT_OVERLOADED */
+  /**
+   * Records a new call for the group. Throws ERAFT_OVERLOADED if the group is stalled and the client's queue is half
+   * full.
+   */
   admit(
     { group, isQuiet }: { readonly group: number; readonly isQuiet: boolean },
     now: number,
@@ -76,7 +84,7 @@ export class Silence {
     if (!isCrowded || !this.isLong(now)) return;
     throw new EraftError(
       'ERAFT_OVERLOADED',
-      `shard ${group} does not answer, and many calls wait already. Call again later`,
+      `shard ${group} is not responding, and the client's queue is at least half full. Retry later`,
     );
   }
 
@@ -84,7 +92,7 @@ export class Silence {
     return now - this.#since >= SILENT_MS;
   }
 
-  /** It has served one. */
+  /** Records that the group has completed a request. */
   end(): void {
     this.#since = Number.POSITIVE_INFINITY;
   }

@@ -1,4 +1,4 @@
-// The event-loop turn of a client: what is called in it leaves together at its end.
+// Runs a callback at the end of an event-loop turn, so that all calls made during the turn are sent together.
 import type { Clock } from '../base/clock.js';
 
 export class Turn {
@@ -7,20 +7,23 @@ export class Turn {
   #now = Number.NaN;
   #scheduled = false;
 
-  /** @param onEnd - called once at the end of every turn that was touched */
+  /** @param onEnd - Called once at the end of every turn in which `scheduleEnd` was called. */
   constructor(clock: Clock, onEnd: () => void) {
     this.#clock = clock;
     this.#onEnd = onEnd;
   }
 
-  /** The time, read once a turn that was touched. */
+  /**
+   * Returns the current time. Once the end of the turn is scheduled, the clock is read only once and the value is
+   * cached.
+   */
   now(): number {
     if (!this.#scheduled) return this.#clock.now();
     if (Number.isNaN(this.#now)) this.#now = this.#clock.now();
     return this.#now;
   }
 
-  /** Something is to be done at the end of this turn. */
+  /** Schedules `onEnd` for the end of this turn. Idempotent within a turn. */
   touch(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;

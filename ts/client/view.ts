@@ -1,4 +1,5 @@
-// The methods of a store, over pipelines that all its views share.
+// Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router. See
+// key-value.ts for the documentation of the methods.
 
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
@@ -72,7 +73,7 @@ import {
 } from './writes/call.js';
 import { Deletion } from './writes/deletion.js';
 
-/** What the views of one store share. */
+/** The components that all typed handles of one store share. */
 export interface ViewParts extends HistoryParts {
   readonly reads: ReadRouter;
   readonly direct: DirectReads | undefined;
@@ -91,6 +92,7 @@ type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
 
 const promiseOf = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
 
+/** A store with a fixed choice of key and value encodings. `as()` creates further handles on the same store. */
 export class View<K, V> implements KeyValue<K, V> {
   readonly #parts: ViewParts;
   readonly #codec: Codec<K, V>;
@@ -100,7 +102,7 @@ export class View<K, V> implements KeyValue<K, V> {
     this.#codec = codec;
   }
 
-  /** What an executor throws rejects its promise: no method throws. */
+  /** Runs `executor` in a traced promise. Exceptions become rejections, so that no method throws synchronously. */
   #call<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
     return traced(this.#parts.source, operation, key, promiseOf<T>, executor);
   }
@@ -258,12 +260,16 @@ export class View<K, V> implements KeyValue<K, V> {
       const parts = [...conditions, ...ops.map(operationCommand)];
       if (parts.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
       const keys = conditions.map((condition) => this.#codec.keyOf(condition.key));
-      // More parts than the header can count are refused as too many commands.
+      // The header counts in 16 bits. Clamping is safe, because a larger transaction is rejected for having too many
+      // commands.
       this.#write(resolve, reject, TRANSACT, keys, [transactCommand(Math.min(parts.length, 0xffff)), ...parts], o);
     });
   }
 
-  /** Counts `key` up, and puts `value` under the key and that number. */
+  /**
+   * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
+   * `ReplicatedStateMachine` uses this to append to its journal.
+   */
   protected journal(key: Bytes, value: Bytes, o?: CallOptions): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) =>
       this.#write(resolve, reject, INCREMENT, NO_KEYS, [commandOf(COMMAND.journal, 0, key, value, 0)], o),
@@ -310,7 +316,7 @@ export class View<K, V> implements KeyValue<K, V> {
     return this.#parts.turn.now() + timeoutOf(o?.timeoutMs, this.#parts.timeoutMs);
   }
 
-  // The rest.
+  // Locks, status and closing.
 
   lock(name: Bytes, o?: LockOptions): Promise<Held> {
     return traced(this.#parts.source, 'lock', name, () => lock(this.#parts, name, o));
@@ -335,7 +341,7 @@ export class View<K, V> implements KeyValue<K, V> {
       frame,
       kind: FRAME.status,
       answerKind: FRAME.statusReply,
-      what: 'the status',
+      what: 'the status request',
       deadline,
       signal,
       generation: undefined,
@@ -357,7 +363,7 @@ function commandOf(kind: number, flags: number, key: Bytes, value: Bytes, number
   return { kind, flags, parts: 0, key, value, number };
 }
 
-/** What calls hear once the store is closed. */
+/** Creates the error for calls that are made after the store was closed. */
 export function closedError(): EraftError {
   return new EraftError('ERAFT_CLOSED', 'the store is closed: open a new one', { outcome: 'not-applied' });
 }

@@ -1,4 +1,4 @@
-// Who belongs to the cluster, where its shards live, and how both are changed.
+// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards.
 
 import { type Bytes, byteLength, copyBytes, demandBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -28,41 +28,143 @@ export type { Configuration, ShardInfo } from './placement.js';
 type LeadOptions = CallOptions & { readonly shard?: number | undefined };
 
 /**
- * Each change resolves when it is in force, with the nodes or shards as they are then. It goes on when its caller gives up. Asking
- * again for what is so already does no harm.
+ * Administers a cluster: its nodes, and the placement of its shards. Available as `store.cluster` and `client.cluster`.
+ *
+ * Unless noted otherwise, a change resolves once it has taken effect, with the resulting nodes or shards. A change is
+ * not cancelled when the call times out or is aborted: the error then has the outcome `unknown`, and the change may
+ * still complete. Repeating a change that has already been made is harmless.
+ *
+ * With access control enabled, listing requires the `monitor` right and changes require `admin`; otherwise the call
+ * rejects with `ERAFT_FORBIDDEN`.
  */
 export interface Cluster {
+  /**
+   * Lists the nodes of the cluster.
+   *
+   * @returns Each node with its id, role and addresses, and whether it is connected.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` if there is no response within `timeoutMs`.
+   * @example
+   * for (const { id, role } of await client.cluster.nodes()) console.log(id, role);
+   */
   nodes(o?: CallOptions): Promise<readonly NodeInfo[]>;
-  /** The cluster goes on without this node, whose shards go to others first. It can never come back under the same id. */
+  /**
+   * Removes a node from the cluster, after moving its shards to other nodes. The node's id can never be used again.
+   *
+   * @param node - The id of the node to remove.
+   * @param options.timeoutMs - Should allow for copying the node's data.
+   * @returns The remaining nodes.
+   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the removal does not finish in time. It may still complete.
+   * @example
+   * await client.cluster.remove(3, { timeoutMs: 600_000 });
+   */
   remove(node: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
-  /** `by`, which has joined, takes the place of `node`, as soon as it holds all data. */
+  /**
+   * Replaces one node with another, as soon as the replacement has received all data.
+   *
+   * @param node - The id of the node to remove.
+   * @param by - The id of the replacement, which must already have joined the cluster.
+   * @param options.timeoutMs - Should allow for copying the node's data.
+   * @returns The nodes after the replacement.
+   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the replacement does not finish in time. It may still complete.
+   * @example
+   * await client.cluster.replace(3, 4, { timeoutMs: 600_000 });
+   */
   replace(node: number, by: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
-   * This node is to lead from now on, until it stops or is cut off. Once there are several shards, each keeps its own leader.
+   * Transfers leadership of the cluster to a node, which leads until it stops or is partitioned away. If the cluster
+   * has several shards, each of them keeps its own leader.
    *
-   * @param o.shard - it is to lead this shard instead: whenever it is well, until `release`, or until the shard has to leave it
+   * @param node - The id of the new leader.
+   * @param options.shard - Makes `node` the preferred leader of this shard instead. The node then leads the shard
+   *   whenever it is healthy, until `release` is called or the shard has to move off the node.
+   * @returns The nodes after the transfer.
+   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the transfer does not finish in time. It may still complete.
+   * @example
+   * await client.cluster.lead(2);
+   * await client.cluster.lead(4, { shard: 7 });
    */
   lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]>;
-  /** So many nodes are to vote: an odd number. Those that have joined become voters by themselves while there are fewer. */
+  /**
+   * Sets the target number of voting nodes. While there are fewer voters, nodes that have joined are promoted
+   * automatically.
+   *
+   * @param count - An odd number from 1 to 31. A new cluster uses 3.
+   * @returns The nodes after the change.
+   * @throws `RangeError` if `count` is even or out of range.
+   * @example
+   * await client.cluster.setVoters(5);
+   */
   setVoters(count: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
-  /** @param o.at - the number of an earlier configuration, one of the last 1,000 */
+  /**
+   * Returns the shards in key order, with the nodes and the leader of each.
+   *
+   * @param options.at - The number of an earlier configuration to return instead. The last 1,000 are kept.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` if there is no response within `timeoutMs`.
+   * @example
+   * const { shards } = await client.cluster.shards();
+   * for (const { id, nodes, leader } of shards) console.log(id, nodes, leader);
+   */
   shards(o?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration>;
-  /** The keys from this one on become a shard of their own, up to where the next one begins. Shards are never joined again. */
+  /**
+   * Splits the shard that contains `key` in two. Shards cannot be merged again.
+   *
+   * @param key - The first key of the new shard; 1 to 4,096 bytes.
+   * @returns The configuration after the split.
+   * @throws {@link EraftError} `ERAFT_KEY_EMPTY` or `ERAFT_KEY_TOO_LARGE` if the key has an invalid length.
+   * @example
+   * await client.cluster.split('m');
+   */
   split(key: Bytes, o?: CallOptions): Promise<Configuration>;
-  /** The shard goes to these nodes, and stays there until `release`. It is served all the while. */
+  /**
+   * Moves a shard to exactly the given nodes, and pins it there until `release` is called or one of the nodes is
+   * removed. The shard stays available during the move.
+   *
+   * @param shard - The shard's id.
+   * @param nodes - The ids of 1 to 31 nodes. With a single node, the shard is not replicated.
+   * @param options.timeoutMs - Should allow for copying the shard's data.
+   * @returns The configuration after the move.
+   * @throws {@link EraftError} `ERAFT_TIMEOUT` if the move does not finish in time (it may still complete), or
+   *   `ERAFT_BAD_REQUEST` if a later `move` supersedes it.
+   * @example
+   * await client.cluster.move(7, [2, 4, 5], { timeoutMs: 600_000 });
+   */
   move(shard: number, nodes: readonly number[], o?: CallOptions): Promise<Configuration>;
-  /** The cluster chooses again where the shard lives, and who leads it. */
+  /**
+   * Clears the placement overrides that `move` and `lead` have set for a shard, so that the cluster chooses its nodes
+   * and its leader again.
+   *
+   * @param shard - The shard's id.
+   * @returns The configuration after the change.
+   * @example
+   * await client.cluster.release(7);
+   */
   release(shard: number, o?: CallOptions): Promise<Configuration>;
-  /** Each shard is to live on so many nodes: an odd number. Resolves when that is known; then shards begin to move. */
+  /**
+   * Sets the number of replicas per shard. Resolves when the setting is stored; replicas are added or removed
+   * afterwards.
+   *
+   * @param count - An odd number from 1 to 31. A new cluster uses 3.
+   * @returns The current configuration.
+   * @throws `RangeError` if `count` is even or out of range.
+   * @example
+   * await client.cluster.setReplicas(5);
+   */
   setReplicas(count: number, o?: CallOptions): Promise<Configuration>;
   /**
-   * Shards split by themselves over these limits. One that is not named stays as it is; null turns it off. Resolves with both.
+   * Sets the thresholds above which a shard splits automatically. An omitted threshold is left unchanged, and `null`
+   * disables it.
    *
-   * @param limits - `size`: at least 1 MiB, at first 8 GiB. `load`: at least 100, at first 50,000
+   * @param limits.size - In bytes; at least 1 MiB. A new cluster uses 8 GiB.
+   * @param limits.load - In operations per second; at least 100. A new cluster uses 50,000.
+   * @returns Both thresholds after the change.
+   * @throws `RangeError` if a threshold is out of range.
+   * @example
+   * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
   setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits>;
 }
 
+/** Implements {@link Cluster} by sending membership and placement requests. */
 export class LinkedCluster implements Cluster {
   readonly #parts: CopyParts;
 
@@ -71,7 +173,7 @@ export class LinkedCluster implements Cluster {
   }
 
   async nodes(o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return (await this.#askMembers('the list of nodes', { what: 'list' }, o)).nodes;
+    return (await this.#askMembers('the request to list nodes', { what: 'list' }, o)).nodes;
   }
 
   async remove(node: number, o?: CallOptions): Promise<readonly NodeInfo[]> {
@@ -94,16 +196,16 @@ export class LinkedCluster implements Cluster {
     return await this.#changeMembers({ what: 'voters', count: oddOf(count) }, o);
   }
 
-  /** For a replica that wants to belong to the cluster: it is a learner at first. */
+  /** Sends the join request of a joining node. The node is added as a learner. */
   async join(newcomer: Omit<Change & { readonly what: 'join' }, 'what'>, o?: CallOptions): Promise<MembersReply> {
-    return await this.#askMembers('the request to join', { what: 'join', ...newcomer }, o);
+    return await this.#askMembers('the join request', { what: 'join', ...newcomer }, o);
   }
 
   async shards(o?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
     demandNames('shards', o, ['at', ...CALL_NAMES]);
     const { at, ...rest } = o ?? {};
     return await this.#askShards(
-      'the list of shards',
+      'the request to list shards',
       { what: 'shards', at: at === undefined ? at : idOf(at, 'at') },
       rest,
     );
@@ -118,10 +220,10 @@ export class LinkedCluster implements Cluster {
   }
 
   async move(shard: number, nodes: readonly number[], o?: CallOptions): Promise<Configuration> {
-    if (!Array.isArray(nodes)) throw new TypeError('nodes must be a list of ids');
+    if (!Array.isArray(nodes)) throw new TypeError('nodes must be an array of node ids');
     const to = [...new Set(nodes.map((node: number) => idOf(node, 'node')))];
     if (to.length === 0 || to.length > VOTERS_MAX)
-      throw new RangeError(`a shard lives on 1 to ${VOTERS_MAX} nodes, not on ${to.length}`);
+      throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${to.length}`);
     return await this.#changeShards({ what: 'move', shard: idOf(shard, 'shard'), nodes: to }, o);
   }
 
@@ -134,16 +236,16 @@ export class LinkedCluster implements Cluster {
   }
 
   async setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits> {
-    const asked = this.#askMembers('the change of limits', { what: 'limits', ...limitsOf(limits) }, o);
+    const asked = this.#askMembers('the request to change the split limits', { what: 'limits', ...limitsOf(limits) }, o);
     return splitLimitsOf((await change(asked, o)).splitLimits);
   }
 
   async #changeMembers(request: MembersRequest, o: CallOptions | undefined): Promise<readonly NodeInfo[]> {
-    return (await change(this.#askMembers('the change of members', request, o), o)).nodes;
+    return (await change(this.#askMembers('the membership change', request, o), o)).nodes;
   }
 
   async #changeShards(request: PlacementRequest, o: CallOptions | undefined): Promise<Configuration> {
-    return await change(this.#askShards('the change of shards', request, o), o);
+    return await change(this.#askShards('the placement change', request, o), o);
   }
 
   #askMembers(what: string, request: MembersRequest, o: CallOptions | undefined): Promise<MembersReply> {
@@ -158,7 +260,10 @@ export class LinkedCluster implements Cluster {
   }
 }
 
-/** A change goes on when nobody waits for it any more: its caller is told so. */
+/**
+ * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
+ * interrupt the wait are rethrown with the outcome `unknown`.
+ */
 export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): Promise<T> {
   const isAsked = o?.signal?.aborted !== true;
   try {
@@ -167,10 +272,10 @@ export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): 
     if (!EraftError.is(error) || !isAsked) throw error;
     const { code, message, cause } = error;
     if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
-    // The change itself may have ended the token, and the connection with it.
+    // The change itself may have revoked the caller's token and thereby closed the connection.
     if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
     if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;
-    throw new EraftError(code, 'nobody waits for the change any more; it may still be made', {
+    throw new EraftError(code, 'stopped waiting for the change; it may still be applied', {
       cause,
       outcome: 'unknown',
     });
@@ -185,9 +290,9 @@ function idOf(value: number, name: string): number {
 function limitsOf(limits: Partial<SplitLimits>): Partial<SplitLimits> {
   if (typeof limits !== 'object' || limits === null) throw new TypeError('limits must be an object: { size, load }');
   for (const [by, limit = null] of Object.entries(limits)) {
-    if (by !== 'size' && by !== 'load') throw new TypeError(`there is no limit ${by}: name size or load`);
+    if (by !== 'size' && by !== 'load') throw new TypeError(`unknown split limit ${by}: expected size or load`);
     if (limit !== null && !(isLimit(limit) && limit >= SPLIT_LIMITS_MIN[by]))
-      throw new RangeError(`${by} must be null, or a whole number from ${SPLIT_LIMITS_MIN[by]} to 2^50, not ${limit}`);
+      throw new RangeError(`${by} must be null or an integer from ${SPLIT_LIMITS_MIN[by]} to 2^50, got ${limit}`);
   }
   return chosenOf(limits);
 }
@@ -195,6 +300,6 @@ function limitsOf(limits: Partial<SplitLimits>): Partial<SplitLimits> {
 function oddOf(count: number): number {
   demandInteger(count, 'count', 1);
   if (count % 2 === 1 && count <= VOTERS_MAX) return count;
-  const why = 'an even one tolerates no more failures';
-  throw new RangeError(`count must be an odd number up to ${VOTERS_MAX}, not ${count}: ${why}`);
+  const why = 'an even count does not tolerate more failures than the odd count below it';
+  throw new RangeError(`count must be an odd number up to ${VOTERS_MAX}, got ${count}: ${why}`);
 }

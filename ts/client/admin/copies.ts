@@ -1,4 +1,4 @@
-// Copies of everything, for those who look after a cluster: backups, and snapshots that let logs be cut.
+// Backups and log compaction, and the helper through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
 import type { Clock } from '../../base/clock.js';
@@ -19,17 +19,17 @@ import type { SingleRequests } from '../single-request.js';
 
 export interface CopyParts extends PipelineParts {
   readonly singles: SingleRequests;
-  /** Its timers keep the process alive. */
+  /** A clock whose timers keep the process alive. */
   readonly deadlines: Clock;
-  /** @throws EraftError once the store is closed */
+  /** @throws EraftError if the store is closed. */
   demandOpen(): void;
 }
 
-/** Between two questions whether all replicas are done. */
+/** Bounds of the interval at which the progress of a compaction is polled. */
 const ASK_AGAIN_MS_MIN = 20;
 const ASK_AGAIN_MS_MAX = 1_000;
 
-/** The bytes of a backup, read ahead by one part. */
+/** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
 export function backupStream(parts: CopyParts, o: CallOptions | undefined): ReadableStream<Uint8Array> {
   const bytes = backupBytes(parts, o);
   return new ReadableStream<Uint8Array>({
@@ -47,10 +47,10 @@ export function backupStream(parts: CopyParts, o: CallOptions | undefined): Read
 async function* backupBytes(parts: CopyParts, o: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
   const ask = asker(parts, o);
   const backup = idOf(parts);
-  let replica = 0; // whoever is asked first
+  let replica = 0; // Zero until the first response names the node that produces the backup.
   const next = (part: number): Promise<BackupReply> =>
     ask(
-      'a part of the backup',
+      'the request for a backup chunk',
       FRAME.backup,
       FRAME.backupPart,
       encodeBackupRequest({ backup, replica, part }),
@@ -69,19 +69,23 @@ async function* backupBytes(parts: CopyParts, o: CallOptions | undefined): Async
       yield reply.data;
     }
   } finally {
-    // Not waited for: if it gets lost, the replica lets go by itself a little later.
+    // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
+    // timeout.
     if (!whole && replica !== 0) next(NO_PART).catch(() => undefined);
   }
 }
 
-/** Has every replica make a snapshot and cut its log behind it; resolves when each has, has failed, or cannot be reached. */
+/**
+ * Makes every node take a snapshot and compact its log. Resolves when each node has finished, has failed or is
+ * unreachable.
+ */
 export async function compactEverywhere(parts: CopyParts, o: CallOptions | undefined): Promise<readonly Compaction[]> {
   const ask = asker(parts, o);
   const job = idOf(parts);
   for (let waitMs = ASK_AGAIN_MS_MIN; ; waitMs = Math.min(2 * waitMs, ASK_AGAIN_MS_MAX)) {
     const request = encodeCompactRequest(job);
     const replicas = await ask(
-      'the request for snapshots',
+      'the compaction request',
       FRAME.compact,
       FRAME.compacted,
       request,
@@ -100,7 +104,10 @@ export type Ask = <T>(
   decode: (body: Uint8Array) => T,
 ) => Promise<T>;
 
-/** Each question has the whole time: what goes on is not given up. */
+/**
+ * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
+ * separately, so an operation with many requests does not time out while it makes progress.
+ */
 export function asker(parts: CopyParts, o: CallOptions | undefined): Ask {
   demandNames('this call', o, CALL_NAMES);
   const signal = signalOf(o);
@@ -108,7 +115,7 @@ export function asker(parts: CopyParts, o: CallOptions | undefined): Ask {
   return async (what, kind, answerKind, frame, decode) => {
     parts.demandOpen();
     const deadline = parts.clock.now() + timeoutMs;
-    // A client that went to the leader now would ask again there, and the work would be begun twice.
+    // Pin the connection. Reconnecting to the leader would resend the request there and start the work twice.
     const leave = parts.channel.stay();
     return await parts.singles
       .ask({ frame, kind, answerKind, what, deadline, signal, generation: undefined, decode })
@@ -116,7 +123,7 @@ export function asker(parts: CopyParts, o: CallOptions | undefined): Ask {
   };
 }
 
-/** Below 2^53, and not 0. */
+/** Returns a random nonzero integer below 2^53. */
 function idOf({ random }: CopyParts): number {
   return 1 + Math.floor(random() * (Number.MAX_SAFE_INTEGER - 1));
 }

@@ -1,40 +1,44 @@
-// Shards as the library tells them, and as JSON does.
+// The public shard types, and their conversion from the wire format and to JSON.
 
 import { jsonBytes, type OwnBytes } from '../../base/bytes.js';
 import type { Configuration as Told, ShardInfo as ToldShard } from '../../proto/placement.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { ShardStatus } from '../../proto/status.js';
 
-/** A range of keys, and where it lives. */
+/** A shard: a contiguous range of keys, and the nodes that store it. */
 export interface ShardInfo {
+  /** The shard's id, which is also the id of its Raft group. */
   readonly id: number;
-  /** Its first key; empty: from the first of all. */
+  /** The first key of the range (inclusive). Empty for the first shard. */
   readonly start: OwnBytes;
-  /** The first key behind it; undefined: it goes on to the last of all. */
+  /** The end of the range (exclusive). `undefined` for the last shard. */
   readonly end: OwnBytes | undefined;
-  /** The nodes that have it, ascending. */
+  /** The ids of the nodes that store the shard, in ascending order. */
   readonly nodes: readonly number[];
-  /** Those that are getting it. */
+  /** The ids of the nodes that are still receiving the shard's data. */
   readonly learners: readonly number[];
-  /** null: nobody leads it now. */
+  /** The id of the node that leads the shard, or `null` if it has no leader. */
   readonly leader: number | null;
-  /** On the disk of each node, about. */
+  /** The approximate size on each node's disk, in bytes. */
   readonly bytes: number;
-  /** `move` has sent it to its nodes, and it stays there until `release`. */
+  /** True if `move` has fixed the shard's nodes. `release` resets it. */
   readonly pinned: boolean;
-  /** The nodes that `move` has named; it may still be on its way, or wait for one that is away or has no room. */
+  /**
+   * The nodes requested with `move`. They differ from `nodes` while the shard is moving, or while a target node is
+   * unreachable or out of disk space.
+   */
   readonly wanted: readonly number[];
-  /** The node that `lead` has named, if any. */
+  /** The preferred leader requested with `lead`, or `null` if there is none. */
   readonly wantedLeader: number | null;
-  /** Why there is this shard; null: the store was never split. */
+  /** The split that created this shard. `null` if the store has never been split. */
   readonly origin: ShardOrigin | null;
 }
 
-/** Which shards there are, and where. Each change of that makes a configuration with the next number. */
+/** The shards of a cluster and their placement. Every change creates a new configuration with the next number. */
 export interface Configuration {
-  /** 0: the store was never split. */
+  /** The configuration's sequence number. Zero if the store has never been split. */
   readonly number: number;
-  /** In the order of their keys. Of earlier configurations, `leader` is null and `bytes` 0. */
+  /** The shards in key order. In an earlier configuration, `leader` is always `null` and `bytes` is 0. */
   readonly shards: readonly ShardInfo[];
 }
 
@@ -59,10 +63,11 @@ function bytesOf(base64: string): OwnBytes {
 }
 
 /**
- * A slip of the hand is not to leave a shard on fewer nodes than it needs to outlive one of them.
+ * Checks whether a move would leave a shard with too few replicas to survive the loss of a node. The CLI and the HTTP
+ * API require confirmation for such a move.
  *
- * @param to - the nodes that it is to live on, each once
- * @returns why somebody has to confirm that; '': nobody has to
+ * @param targetNodes - The target node ids, without duplicates.
+ * @returns The warning, or an empty string if the move needs no confirmation.
  */
 export function doubtOfMove({ shards }: Configuration, id: number, to: readonly number[]): string {
   const now = shards.find((shard) => shard.id === id)?.nodes.length ?? 0;
@@ -70,7 +75,7 @@ export function doubtOfMove({ shards }: Configuration, id: number, to: readonly 
   return `shard ${id} would have ${to.length === 1 ? 'one copy' : `${to.length} copies`} instead of ${now}`;
 }
 
-/** The same for HTTP and the command line. */
+/** Converts a configuration to the JSON that the HTTP API and the CLI print. */
 export function configurationJson({ number, shards }: Configuration): {
   readonly number: number;
   readonly shards: readonly ShardStatus[];

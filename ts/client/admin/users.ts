@@ -1,4 +1,4 @@
-// Who may use the cluster. docs/security.md shows how.
+// The `Users` API: manages users, their rights and their tokens. See docs/security.md.
 
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
@@ -23,32 +23,89 @@ import { asker, type CopyParts } from './copies.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 
+/** A newly issued token, including its secret. */
 export interface IssuedToken extends TokenInfo {
-  /** The secret. The cluster has only its hash, and cannot tell it again. */
+  /** The secret that a client presents. The cluster stores only its hash, so it cannot be retrieved later. */
   readonly token: string;
 }
 
 /**
- * All but `whoami` is for administrators. A change resolves when it is in force at every node that answers.
- * A name or a token that does not exist is ERAFT_BAD_REQUEST.
+ * Manages users and their tokens. Available as `store.users` and `client.users`. See docs/security.md.
+ *
+ * Every method except `whoami` requires the `admin` right, and otherwise rejects with `ERAFT_FORBIDDEN`. A change
+ * resolves once it has taken effect on every reachable node. If it fails with the outcome `unknown`, it may still be
+ * applied.
  */
 export interface Users {
-  /** By name. */
+  /**
+   * Lists all users, sorted by name.
+   *
+   * @returns Each user with its rights and the ids of its tokens. Secrets are not included.
+   * @example
+   * for (const { name, tokens } of await client.users.list()) console.log(name, tokens.length);
+   */
   list(o?: CallOptions): Promise<readonly User[]>;
-  /** A new user, without a token yet. It has no rights but those that are named. */
+  /**
+   * Creates a user without any tokens. Call `issue` to create one.
+   *
+   * @param name - The new user's name.
+   * @param rights - The rights to grant; omitted rights are denied. `read` and `write` each list up to 32 key prefixes
+   *   of at most 256 bytes.
+   * @returns The new user.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the name or the rights are invalid.
+   * @example
+   * await client.users.add('billing', { read: ['price/'], write: ['invoice/'] });
+   */
   add(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User>;
-  /** Replaces the fields that are named. The user's connections are closed, and clients come back by themselves. */
+  /**
+   * Replaces the given fields of a user's rights, and leaves the others unchanged. The user's connections are closed;
+   * clients reconnect automatically.
+   *
+   * @returns The updated user.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user does not exist or the rights are invalid.
+   * @example
+   * await client.users.update('billing', { limits: { requestsPerSecond: 1_000 } });
+   */
   update(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User>;
-  /** With all its tokens and connections. */
+  /**
+   * Deletes a user, revokes its tokens and closes its connections.
+   *
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user does not exist.
+   * @example
+   * await client.users.remove('billing');
+   */
   remove(name: string, o?: CallOptions): Promise<void>;
-  /** A further token. With `retireMs` it takes the place of the others, without a gap. */
+  /**
+   * Creates an additional token for a user.
+   *
+   * @param options.ttlMs - The token's lifetime in milliseconds. Default: it never expires.
+   * @param options.retireMs - Makes the user's other tokens expire within this many milliseconds, which rotates tokens
+   *   without downtime. Default: they are unchanged.
+   * @returns The token with its secret, which cannot be retrieved later.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user does not exist.
+   * @example
+   * const { id, token } = await client.users.issue('billing', { retireMs: 3_600_000 });
+   */
   issue(name: string, o?: CallOptions & TokenTimes): Promise<IssuedToken>;
-  /** Ends a token, and the connections that were made with it. */
+  /**
+   * Revokes a token and closes the connections that authenticated with it.
+   *
+   * @param tokenId - The token's `id`, as returned by `issue` or `list`; not the secret.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user or the token does not exist.
+   * @example
+   * await client.users.revoke('billing', id);
+   */
   revoke(name: string, tokenId: string, o?: CallOptions): Promise<void>;
-  /** Who this caller is, and what it may do. */
+  /**
+   * Returns the caller's name and rights. Every user may call it.
+   *
+   * @example
+   * const { name, admin } = await client.users.whoami();
+   */
   whoami(o?: CallOptions): Promise<Whoami>;
 }
 
+/** Implements {@link Users} by sending JSON requests. */
 export class LinkedUsers implements Users {
   readonly #parts: CopyParts;
 
@@ -97,10 +154,10 @@ export class LinkedUsers implements Users {
   #ask<T>(request: UsersRequest, o: CallOptions | undefined): Promise<T> {
     const frame = encodeJson(request, FRAME.users, DEFAULT_GROUP, 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
-    return asker(this.#parts, o)('the request about users', FRAME.users, FRAME.usersReply, frame, decode);
+    return asker(this.#parts, o)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
   }
 }
 
 function overtaken(): never {
-  throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the change was made, and a later one has undone it: list the users');
+  throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the change was applied, but a later change has undone it; list the users to see the current state');
 }

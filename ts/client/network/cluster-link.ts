@@ -1,22 +1,22 @@
-// A link to a cluster: one WebSocket at a time, to the leader where it is known, to any replica otherwise; and shortcuts to other
-// nodes that lead shards.
+// The network transport. It keeps one main WebSocket: to the meta group's leader if that is known, and otherwise to any
+// node. Additional connections go directly to shard leaders (shortcuts.ts). Every node forwards requests, so a leader
+// that the client cannot reach costs only an extra hop.
 //
-// | socket            | event                        | what happens                                                       |
-// |-------------------|------------------------------|--------------------------------------------------------------------|
-// | none              | start, or the wait is over   | dial the leader last heard of, else the next endpoint              |
-// | dialling          | welcome                      | up                                                                 |
-// | dialling          | failure                      | dial the next endpoint; after all of them, wait (doubling, jitter) |
-// | up                | failure                      | down; dial another one at once, or wait if this happens repeatedly |
-// | up                | somebody else leads          | dial the leader beside it, within `MOVE_MS`                        |
-// | up, and dialling  | welcome                      | down, up: on the new one. The old one is closed                    |
-// | up                | `stay`                       | no leader is dialled before that is over                           |
-// | up, and dialling  | failure of the new one       | stay; ask it again at the earliest `FOLLOW_PAUSE_MS` later         |
-// | up                | no leader is known there     | dial the next endpoint beside it, unless one is heard of first     |
+// A *round* is one attempt to connect to each known endpoint.
 //
-// | none              | all are of another cluster   | ended, if it was up before: the cluster of this client is gone     |
-// | none              | some are, the rest are away  | displaced, after `DISPLACED_MS`; it dials on                       |
-//
-// Any replica forwards, so a leader that cannot be reached from here costs a hop, not the service.
+// | State                | Event                             | Action                                                  |
+// |----------------------|-----------------------------------|---------------------------------------------------------|
+// | disconnected         | start, or backoff elapsed         | dial the last known leader, else the next endpoint      |
+// | dialling             | handshake done                    | `onUp`                                                  |
+// | dialling             | failure                           | dial the next endpoint; back off after a full round     |
+// | connected            | failure                           | `onDown`; redial at once, or back off if this repeats   |
+// | connected            | another node is the leader        | also dial the leader, within `FOLLOW_JITTER_MS`         |
+// | connected            | `pinConnection`                   | do not dial the leader until unpinned                   |
+// | connected            | the node has no leader            | also dial the next endpoint, unless a leader appears    |
+// | connected + dialling | handshake done                    | close the old socket; `onDown`, then `onUp`             |
+// | connected + dialling | the new socket fails              | keep the old one; wait `FOLLOW_INTERVAL_MS` to retry    |
+// | disconnected         | all endpoints are another cluster | `onEnded`, if the client was ever connected             |
+// | disconnected         | some are, the others are down     | `onForeignCluster` after `FOREIGN_CLUSTER_MS`; continue |
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/control-frames.js';
@@ -28,9 +28,9 @@ import { type Dial, ReplicaSocket, type SocketEvents } from './replica-socket.js
 import { Shortcuts } from './shortcuts.js';
 
 export interface ClusterLinkOptions {
-  /** host:port, at least one. */
+  /** At least one address, as host:port. */
   readonly endpoints: readonly string[];
-  /** The cluster id; empty: that of the first replica that answers, from then on. */
+  /** The expected cluster id. If empty, the id of the first node that responds is adopted. */
   readonly cluster: string;
   readonly name: string;
   readonly connectTimeoutMs: number;
@@ -41,37 +41,45 @@ export interface ClusterLinkOptions {
   readonly tls?: Tls | undefined;
 }
 
+/** Receives the connection changes from which `Client` derives its public state and events. */
 export interface ClusterLinkEvents {
   connected(welcome: Welcome, address: string): void;
   disconnected(reason: EraftError): void;
-  /** An endpoint was tried and did not answer well. */
+  /** An attempt to connect to `address` has failed. */
   unreached(reason: EraftError, address: string): void;
   leader(leader: Leader): void;
-  /** The cluster is gone, another one is in its place: nothing comes after this. */
+  /** The client's cluster has been replaced by another one. No further events follow. */
   ended(): void;
-  /** No endpoint could be reached, all for reasons that waiting does not mend. */
+  /** A full round has failed with errors that retrying cannot fix. */
   hopeless(reason: EraftError): void;
 }
 
-/** A connection that lasted so long was a good one. */
+/** A connection that lasts this long resets the reconnect backoff. */
 const STEADY_MS = 1_000;
 
-/** An election is over by then, as a rule; a replica that is cut off from the others never hears of its outcome. Twice that at most. */
+/**
+ * How long to stay with a node that has no leader; jitter up to doubles it. An election normally finishes in this time,
+ * but a partitioned node never learns the result.
+ */
 const LEADERLESS_MS = 1_500;
 
-/** Hints of replicas that disagree, as around an election, do not send a client back and forth faster than this. */
+/** The minimum time between attempts to dial a leader. It limits flapping while nodes disagree about the leader. */
 const FOLLOW_PAUSE_MS = 100;
 
 /**
- * Within this time all clients of a former leader go to the next one. It forwards meanwhile; and the next one has the most to do in its
- * first moments, for which thousands of new connections must not make everybody wait.
+ * After a leader change, each client waits a random time up to this before it switches. The old node forwards requests
+ * in the meantime. A new leader is busiest right after its election, and thousands of simultaneous connections would
+ * stall it.
  */
 const MOVE_MS = 200;
 
-/** A cluster that restarts is back by then, as a rule. So one wrong endpoint does not end watches at each short break. */
+/**
+ * How long the cluster must be unreachable before an endpoint of another cluster is reported. A restart normally
+ * finishes sooner, so one misconfigured endpoint does not end watches at every short outage.
+ */
 const DISPLACED_MS = 10_000;
 
-/** Addresses that are remembered beside those of the options. */
+/** The maximum number of discovered addresses that are kept in addition to the configured ones. */
 const LEARNT_MAX = 64;
 
 export class ClusterLink implements Link {
@@ -81,33 +89,36 @@ export class ClusterLink implements Link {
   #events: LinkEvents | undefined;
   #stopWatching: (() => void) | undefined;
   #cluster: string;
-  /** Those of the options, then those that a replica has named. */
+  /** The configured endpoints, followed by the discovered ones. */
   #endpoints: readonly string[];
   #current: ReplicaSocket | undefined;
   readonly #shortcuts: Shortcuts;
   #dialling: ReplicaSocket | undefined;
   #leader: Leader | undefined;
-  /** The endpoint to dial next; how many were tried in this round, and how many of them will never do. */
+  /**
+   * The index of the next endpoint to dial. The two fields below count this round's attempts and its permanent
+   * failures.
+   */
   #next: number;
   #tried = 0;
   #hopeless = 0;
-  /** One of this round has not accepted the credentials. */
+  /** Set if a node rejected the credentials in this round. */
   #denial: EraftError | undefined;
-  /** Endpoints of this round that lead to another cluster, and what they said. */
+  /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
   readonly #strangers = new Map<string, EraftError>();
   #upAt = Number.NEGATIVE_INFINITY;
-  /** When the last connection broke. */
+  /** The time at which the last connection was lost. */
   #lostAt = Number.POSITIVE_INFINITY;
-  /** Was the connection before this one up for a moment only? */
+  /** True if the previous connection lasted less than `STABLE_CONNECTION_MS`. */
   #wasBrief = false;
   #followTimer: Timer | undefined;
-  /** No leader is dialled before. */
+  /** The earliest time at which a leader may be dialled. */
   #followFrom = Number.NEGATIVE_INFINITY;
-  /** How many need the connection as it is: for a pinned view, or for the answer to an administrator. */
+  /** The number of active `pinConnection` calls, from read snapshots and administrative requests. */
   #stays = 0;
-  /** The replica that it is connected to was removed: it can do nothing more for anybody. */
+  /** True if the connected node was removed from the cluster, and so cannot serve requests. */
   #isLetGo = false;
-  /** Runs while the replica that it is connected to knows no leader. */
+  /** Runs while the connected node has no leader. */
   #leaderlessTimer: Timer | undefined;
 
   constructor(options: ClusterLinkOptions, listener: ClusterLinkEvents) {
@@ -129,7 +140,7 @@ export class ClusterLink implements Link {
     this.#events = events;
     this.#stopWatching = this.#options.tls?.watch((trustsLess) => {
       if (!trustsLess) return;
-      const reason = new EraftError('ERAFT_UNAVAILABLE', 'an authority is no longer trusted');
+      const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
       this.#shortcuts.failAll(reason);
       this.#current?.fail(reason);
     });
@@ -201,7 +212,7 @@ export class ClusterLink implements Link {
     return this.#stays > 0 && !this.#isLetGo;
   }
 
-  /** Dials the leader while connected to another replica. */
+  /** Dials the leader while connected to another node. */
   #approachLeader(): void {
     const leader = this.#leader;
     if (this.#hasToStay) return;
@@ -220,12 +231,12 @@ export class ClusterLink implements Link {
     }
   }
 
-  /** Dials the next endpoint while connected to a replica that knows no leader. */
+  /** Dials the next endpoint while connected to a node that has no leader. */
   #tryAnother(): void {
     const here = this.#current?.address;
     if (here === undefined) return;
     if (this.#dialling === undefined) this.#dial(this.#nextEndpoint(here));
-    this.leaderless(); // until one is heard of, here or there
+    this.leaderless(); // Repeat until some node reports a leader.
   }
 
   #stopSearch(): void {
@@ -233,22 +244,26 @@ export class ClusterLink implements Link {
     this.#leaderlessTimer = undefined;
   }
 
-  /** @param not - this one only if there is no other */
+  /** Returns the next endpoint in round-robin order. Returns `avoid` only if there is no other. */
   #nextEndpoint(not: string): string {
     const endpoints = this.#endpoints;
     if (endpoints[this.#next % endpoints.length] === not) this.#next++;
     const address = endpoints[this.#next % endpoints.length];
-    if (address === undefined) throw new Error('a cluster link without endpoints');
+    if (address === undefined) throw new Error('the transport has no endpoints');
     this.#next++;
     return address;
   }
 
-  /** Dials while connected to nobody. @param lost - where it was connected until now: the last one to be tried */
+  /**
+   * Dials the last known leader or the next endpoint, while disconnected.
+   *
+   * @param lostAddress - The address of the connection that was just lost. Another endpoint is preferred.
+   */
   #dialNext(lost = ''): void {
     if (this.#events === undefined || this.#current !== undefined || this.#dialling !== undefined) return;
     const leader = this.#leader;
     if (this.#tried === 0 && leader !== undefined && isEndpoint(leader.address)) {
-      this.#leader = undefined; // once: if it cannot be reached, it may not be the leader any more
+      this.#leader = undefined; // Try it only once: if it is unreachable, it may no longer be the leader.
       this.#dial(leader.address);
       return;
     }
@@ -277,20 +292,20 @@ export class ClusterLink implements Link {
   #onWelcome(socket: ReplicaSocket, welcome: Welcome): void {
     const before = this.#current;
     this.#dialling = undefined;
-    // A replica that knows no leader is left all the same: nothing else would go on.
+    // A pinned connection is kept, unless its node has no leader: then no request could make progress there.
     if (before !== undefined && this.#hasToStay && this.#leaderlessTimer === undefined) {
       socket.close();
       return;
     }
     this.#current = socket;
     this.#isLetGo = false;
-    // Sessions and revisions mean nothing to another cluster: from now on only this one will do.
+    // Sessions and revisions are meaningless in another cluster, so accept only this cluster from now on.
     this.#cluster = welcome.cluster;
     this.#beginRound();
     this.#upAt = this.#options.clock.now();
     if (before !== undefined) {
       before.close();
-      this.#events?.down(new EraftError('ERAFT_UNAVAILABLE', `left ${before.address} for ${socket.address}`));
+      this.#events?.down(new EraftError('ERAFT_UNAVAILABLE', `switched from ${before.address} to ${socket.address}`));
     }
     this.#listener.connected(welcome, socket.address);
     this.#events?.up(welcome);
@@ -310,9 +325,9 @@ export class ClusterLink implements Link {
     if (socket !== this.#dialling) return;
     this.#dialling = undefined;
     if (this.#current !== undefined) {
-      // Stays where it was, unless somebody else leads by now.
+      // Keep the current connection, unless the leader has changed again.
       if (this.#leader?.address !== socket.address) this.#approachLeader();
-      else if (this.#isLetGo) this.leaderless(); // here nothing goes on, and nobody else may be named
+      else if (this.#isLetGo) this.leaderless(); // A removed node may never report another leader, so search for one.
       return;
     }
     if (isForGood(reason)) this.#hopeless++;
@@ -339,13 +354,16 @@ export class ClusterLink implements Link {
     this.#backoff.wait(() => this.#dialNext());
   }
 
-  /** A round has found another cluster, and no node of ours. Ours may be replaced, or only away. */
+  /**
+   * Handles a round that found another cluster and no node of the client's own, which may have been replaced or may
+   * only be down.
+   */
   #tellOfStranger(cause: EraftError): void {
-    this.#events?.down(cause); // says more than that others are away
+    this.#events?.down(cause); // This error is more informative than those of the unreachable endpoints.
     if (this.#options.clock.now() - this.#lostAt < DISPLACED_MS) return;
     const text =
-      `no node of this client's cluster has answered for ${DISPLACED_MS / 1_000} s, and ${cause.message}. ` +
-      'If the cluster was restored or made anew, connect again. If not, correct the endpoints';
+      `no node of this client's cluster has responded for ${DISPLACED_MS / 1_000} s, and ${cause.message}. ` +
+      'If the cluster was restored or recreated, connect a new client. Otherwise, correct the endpoints';
     this.#events?.displaced?.(new EraftError('ERAFT_WRONG_CLUSTER', text, { cause }));
   }
 
@@ -357,20 +375,23 @@ export class ClusterLink implements Link {
   }
 
   /**
-   * Every endpoint leads to another cluster: made anew, or restored. What this client knows (its session, revisions, which of its
-   * writes may have been applied) means nothing there, so it does not go on there by itself.
+   * Ends the transport because every endpoint belongs to another cluster, for example after a restore. The client's
+   * sessions, revisions and unconfirmed writes are meaningless there, so it must not continue silently.
    */
   #end(cause: EraftError): void {
     const events = this.#events;
     const text =
-      `the cluster ${this.#cluster} of this client is gone: another one answers at its endpoints, made anew or restored. ` +
-      'Connect again to go on there';
+      `cluster ${this.#cluster} was replaced: all endpoints now belong to a recreated or restored cluster. ` +
+      'Connect a new client to use it';
     this.close();
     this.#listener.ended();
     events?.ended(new EraftError('ERAFT_WRONG_CLUSTER', text, { cause }));
   }
 
-  /** At once, unless replicas say welcome and are gone again, one after the other: they must not be dialled in a loop. */
+  /**
+   * Reconnects immediately, but backs off after two short-lived connections in a row. This avoids a tight loop with
+   * nodes that accept a connection and then drop it.
+   */
   #dialAgain(lost: string): void {
     const wasSteady = this.#options.clock.now() - this.#upAt >= STEADY_MS;
     if (wasSteady) this.#backoff.reset();

@@ -1,13 +1,14 @@
-// Where replicas listen for clients.
+// Parses and validates the addresses at which nodes listen for clients.
 import { EraftError } from '../../base/errors.js';
 
-/** The path of the binary protocol. */
+/** The URL path of the WebSocket protocol. */
 export const SOCKET_PATH = '/v1/ws';
 
 /**
- * Reads 'host:port,host:port' or a list of such, without repetitions. IPv6 addresses stand in brackets.
+ * Parses 'host:port,host:port', or an array of such strings, and removes duplicates. IPv6 addresses must be in
+ * brackets.
  *
- * @throws TypeError; ERAFT_CONFIG for what is not host:port
+ * @throws TypeError for a wrong type, or ERAFT_CONFIG for an invalid address.
  */
 export function parseEndpoints(endpoints: string | readonly string[]): string[] {
   const isList = Array.isArray(endpoints) && endpoints.every((endpoint) => typeof endpoint === 'string');
@@ -17,7 +18,7 @@ export function parseEndpoints(endpoints: string | readonly string[]): string[] 
   const found = new Set<string>();
   for (const part of parts) found.add(parseEndpoint(part.trim()));
   if (found.size === 0)
-    throw new EraftError('ERAFT_CONFIG', 'no endpoints: give the address of at least one replica, as host:port');
+    throw new EraftError('ERAFT_CONFIG', 'no endpoints: give the address of at least one node, as host:port');
   return [...found];
 }
 
@@ -27,13 +28,13 @@ function parseEndpoint(text: string): string {
   if (match === null || port < 1 || port > 65_535) {
     throw new EraftError(
       'ERAFT_CONFIG',
-      `'${text}' is not an address: write host:port, as in 127.0.0.1:2460 or [::1]:2460`,
+      `invalid address '${text}': expected host:port, such as 127.0.0.1:2460 or [::1]:2460`,
     );
   }
   return text;
 }
 
-/** True for an address that a replica advertised and a client can dial. */
+/** Returns true if `text` is a valid host:port. */
 export function isEndpoint(text: string): boolean {
   try {
     return parseEndpoint(text) === text;

@@ -1,4 +1,4 @@
-// How a WebSocket begins (RFC 6455, section 4): one HTTP request, one answer.
+// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response.
 import { createHash } from 'node:crypto';
 import { WebSocketViolation } from './message-reader.js';
 
@@ -7,7 +7,7 @@ export const HEAD_END = '\r\n\r\n';
 
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
-/** @param key - 16 random bytes in base64 */
+/** @param key - The Sec-WebSocket-Key: 16 random bytes in base64. */
 export function requestOf(address: string, path: string, key: string, token?: string): string {
   const lines = [
     `GET ${path} HTTP/1.1`,
@@ -21,32 +21,36 @@ export function requestOf(address: string, path: string, key: string, token?: st
   return lines.join('\r\n') + HEAD_END;
 }
 
-/** The server speaks HTTP and wants no WebSocket. `message`: its own words, or the status. */
+/**
+ * The server rejected the upgrade with an HTTP error. The message is the response body if it is usable, and otherwise
+ * names the status.
+ */
 export class HandshakeRefusal extends WebSocketViolation {
   readonly status: number;
 
   constructor(status: number, text: string) {
-    super(1002, text === '' ? `it answers with HTTP status ${status}` : text);
+    super(1002, text === '' ? `the server responded with HTTP status ${status}` : text);
     this.status = status;
   }
 }
 
-/** How many bytes follow the head of an answer that refuses; 0 for one that does not. */
+/** Returns the body length of a response that rejects the upgrade, or 0 if the response accepts it. */
 export function refusalBytes(head: string): number {
   if (/^HTTP\/1\.1 101/.test(head)) return 0;
   return Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0);
 }
 
 /**
- * @param head - the answer up to its empty line
- * @param body - what follows, when it is text
- * @throws HandshakeRefusal; WebSocketViolation when it is not the answer of a WebSocket server to this key
+ * @param head - The status line and the headers.
+ * @param body - The bytes after the headers, as text.
+ * @throws HandshakeRejectedError if the status is not 101, or WebSocketProtocolError if the response is not a valid
+ *   upgrade for `key`.
  */
 export function checkResponse(head: string, body: string, key: string): void {
   const [status = '', ...lines] = head.split('\r\n');
   const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
-  if (code === undefined) throw refused('it does not speak HTTP');
-  // Of a proxy in between the page would not help; a replica says why in a line.
+  if (code === undefined) throw refused('the response is not HTTP');
+  // A node gives its reason in one line of text. Drop any other body, such as a proxy's HTML error page.
   if (code !== '101') throw new HandshakeRefusal(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
   const headers = new Map<string, string>();
   for (const line of lines) {
@@ -58,15 +62,15 @@ export function checkResponse(head: string, body: string, key: string): void {
     .get('connection')
     ?.toLowerCase()
     .split(/\s*,\s*/);
-  if (!upgrades || connection?.includes('upgrade') !== true) throw refused('it does not upgrade');
+  if (!upgrades || connection?.includes('upgrade') !== true) throw refused('the response does not upgrade to WebSocket');
   const accept = createHash('sha1')
     .update(key + ACCEPT_GUID)
     .digest('base64');
-  if (headers.get('sec-websocket-accept') !== accept) throw refused('its Sec-WebSocket-Accept is wrong');
+  if (headers.get('sec-websocket-accept') !== accept) throw refused('the Sec-WebSocket-Accept header is wrong');
   if (headers.has('sec-websocket-extensions') || headers.has('sec-websocket-protocol'))
-    throw refused('it chose an extension or subprotocol that was not offered');
+    throw refused('the server selected an extension or subprotocol that was not offered');
 }
 
 function refused(why: string): WebSocketViolation {
-  return new WebSocketViolation(1002, `this is no replica of eraft: ${why}`);
+  return new WebSocketViolation(1002, `the server is not an eraft node: ${why}`);
 }

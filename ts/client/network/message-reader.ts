@@ -1,4 +1,4 @@
-// The receiving half of a WebSocket client (RFC 6455, section 5): bytes in, messages out.
+// The receiving half of a WebSocket client (RFC 6455, section 5): parses bytes into messages.
 import { isUtf8 } from 'node:buffer';
 
 export const OPCODE = { continuation: 0, text: 1, binary: 2, close: 8, ping: 9, pong: 10 } as const;
@@ -9,11 +9,11 @@ const RESERVED = 0x70;
 const CONTROL = 0x08;
 const MASKED = 0x80;
 const INITIAL_BYTES = 64 * 1024;
-/** A buffer that a large message has left behind is given back. */
+/** A buffer that grew beyond this size for a large message is released once it is empty. */
 const KEPT_BYTES_MAX = 4 * INITIAL_BYTES;
 const NOTHING = Buffer.alloc(0);
 
-/** The other side broke the protocol. `code` is what it is told when it is left. */
+/** The server violated the WebSocket protocol. `code` is the status code for the close frame. */
 export class WebSocketViolation extends Error {
   readonly code: number;
 
@@ -23,20 +23,25 @@ export class WebSocketViolation extends Error {
   }
 }
 
-/** Payloads are views, valid during the call. Whether text is UTF-8 is for whoever takes text to check. */
+/**
+ * Receives parsed frames. Payloads point into the reader's buffer and are valid only during the call. The reader does
+ * not check that text messages are valid UTF-8.
+ */
 export interface MessageSink {
   message(payload: Uint8Array, binary: boolean): void;
-  /** A ping or a pong. */
+  /** Handles a ping or a pong. */
   control(opcode: number, payload: Uint8Array): void;
-  /** @param code - of the close frame; undefined when it has none */
+  /** @param code - The status code of the close frame, or undefined if it has none. */
   goodbye(code: number | undefined): void;
 }
 
 /**
- * Cuts a byte stream into messages, in one buffer that bytes are received into and messages are read from.
+ * Splits a byte stream into messages. The socket reads directly into the reader's buffer, and messages are parsed in
+ * place.
  *
- * Holds one frame at most, and room for it only after its length was found to be within the limit. A divided message is
- * put together aside, and takes no more than twice its bytes, however small its parts are.
+ * The buffer retains at most one incomplete frame, and grows only after that frame's length has been checked against
+ * the limit. A fragmented message is reassembled in a second buffer of at most twice its size, however small the
+ * fragments are.
  */
 export class MessageReader {
   readonly #bytesMax: number;
@@ -44,32 +49,34 @@ export class MessageReader {
   #buffer = Buffer.allocUnsafeSlow(INITIAL_BYTES);
   #fill = 0;
   #stopped = false;
-  /** Of the frame read last. */
+  /** This field and the next two describe the frame whose header was read last. */
   #opcode = 0;
   #final = true;
   #headBytes = 0;
-  /** The message that is divided and has not ended: its opcode, 0 for none, and what has come of it. */
+  /**
+   * The opcode of the fragmented message in progress, or 0 if there is none. The next two fields hold its bytes so far.
+   */
   #divided = 0;
   #whole = NOTHING;
   #wholeBytes = 0;
 
-  /** @param bytesMax - of a message */
+  /** @param bytesMax - The maximum size of a message. */
   constructor(bytesMax: number, sink: MessageSink) {
     this.#bytesMax = bytesMax;
     this.#sink = sink;
   }
 
-  /** Where the next bytes are to be received; never empty. */
+  /** Returns the part of the buffer into which the next bytes must be read. It is never empty. */
   room(): Uint8Array {
     return this.#fill === 0 ? this.#buffer : this.#buffer.subarray(this.#fill);
   }
 
-  /** Nothing is handed out any more. */
+  /** Stops delivering frames. */
   stop(): void {
     this.#stopped = true;
   }
 
-  /** `bytes` more lie in `room()`. @throws WebSocketViolation */
+  /** Parses `bytes` new bytes that were written to `freeSpace()`. @throws WebSocketProtocolError */
   received(bytes: number): void {
     this.#fill += bytes;
     let start = 0;
@@ -85,7 +92,7 @@ export class MessageReader {
     }
   }
 
-  /** For bytes that arrive in a buffer of their own. @throws WebSocketViolation */
+  /** Copies and parses bytes that were read into another buffer. @throws WebSocketProtocolError */
   push(chunk: Uint8Array): void {
     for (let at = 0; at < chunk.length; ) {
       const room = this.room();
@@ -96,7 +103,12 @@ export class MessageReader {
     }
   }
 
-  /** Reads the head of the frame at `at`. @returns the bytes of the frame or, when its head is not here, so many that more is known */
+  /**
+   * Parses and validates the frame header at `offset`.
+   *
+   * @returns The size of the whole frame or, if the header is incomplete, the number of bytes needed to continue
+   *   parsing it.
+   */
   #readHead(at: number): number {
     const available = this.#fill - at;
     if (available < 2) return 2;
@@ -116,18 +128,18 @@ export class MessageReader {
       this.#headBytes = 10;
       length = buffer.readUInt32BE(at + 2) * 2 ** 32 + buffer.readUInt32BE(at + 6);
     }
-    if ((first & RESERVED) !== 0) throw new WebSocketViolation(1002, 'a frame with reserved bits');
-    if ((second & MASKED) !== 0) throw new WebSocketViolation(1002, 'a masked frame from the server');
+    if ((first & RESERVED) !== 0) throw new WebSocketViolation(1002, 'received a frame with reserved bits set');
+    if ((second & MASKED) !== 0) throw new WebSocketViolation(1002, 'received a masked frame from the server');
     if ((this.#opcode & CONTROL) !== 0) {
-      if (this.#opcode > OPCODE.pong) throw new WebSocketViolation(1002, `a frame with opcode ${this.#opcode}`);
+      if (this.#opcode > OPCODE.pong) throw new WebSocketViolation(1002, `received a frame with unknown opcode ${this.#opcode}`);
       if (!this.#final || length > CONTROL_BYTES_MAX)
-        throw new WebSocketViolation(1002, 'a control frame of wrong form');
+        throw new WebSocketViolation(1002, 'received a fragmented or oversized control frame');
     } else {
-      if (this.#opcode > OPCODE.binary) throw new WebSocketViolation(1002, `a frame with opcode ${this.#opcode}`);
+      if (this.#opcode > OPCODE.binary) throw new WebSocketViolation(1002, `received a frame with unknown opcode ${this.#opcode}`);
       if ((this.#opcode === OPCODE.continuation) !== (this.#divided !== 0))
-        throw new WebSocketViolation(1002, 'the parts of a message are out of order');
+        throw new WebSocketViolation(1002, 'received message fragments out of order');
       if (this.#wholeBytes + length > this.#bytesMax)
-        throw new WebSocketViolation(1009, `a message of more than ${this.#bytesMax} bytes`);
+        throw new WebSocketViolation(1009, `received a message of more than ${this.#bytesMax} bytes`);
     }
     return this.#headBytes + length;
   }
@@ -158,7 +170,7 @@ export class MessageReader {
     this.#sink.message(message, binary);
   }
 
-  /** Moves what is left of the last frame to the front of a buffer that the whole of it fits into. */
+  /** Moves the incomplete frame at `start` to the front of a buffer that is large enough for the whole frame. */
   #keepRest(start: number, frameBytes: number): void {
     const rest = this.#fill - start;
     if (frameBytes > this.#buffer.length || (rest === 0 && this.#buffer.length > KEPT_BYTES_MAX)) {
@@ -172,13 +184,13 @@ export class MessageReader {
   }
 }
 
-/** The code of a close frame, checked. @throws WebSocketViolation */
+/** Validates the payload of a close frame and returns its status code. @throws WebSocketProtocolError */
 function codeOf(payload: Buffer): number | undefined {
   if (payload.length === 0) return undefined;
   const code = payload.length < 2 ? 0 : payload.readUInt16BE(0);
   const known = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;
   if (!known && !(code >= 3000 && code <= 4999))
-    throw new WebSocketViolation(1002, 'a close frame without a valid code');
-  if (!isUtf8(payload.subarray(2))) throw new WebSocketViolation(1007, 'a close frame whose reason is not UTF-8');
+    throw new WebSocketViolation(1002, 'received a close frame with an invalid code');
+  if (!isUtf8(payload.subarray(2))) throw new WebSocketViolation(1007, 'received a close frame whose reason is not UTF-8');
   return code;
 }

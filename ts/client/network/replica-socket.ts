@@ -1,4 +1,4 @@
-// One WebSocket to one replica, from dialling to its end.
+// One WebSocket connection to one node, including the eraft handshake (hello and welcome) and liveness checks.
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -12,7 +12,7 @@ import { SOCKET_PATH } from './endpoints.js';
 import { HandshakeRefusal } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
 
-/** A connection that carries whole messages: a WebSocket, or what stands for one in virtual time. */
+/** A message-oriented connection: a WebSocket, or a simulated one in tests. */
 export interface MessageSocket {
   send(payload: Uint8Array): void;
   ping(): void;
@@ -24,7 +24,10 @@ export type Dial = (options: WebSocketOptions, events: WebSocketEvents) => Messa
 
 export const dialWebSocket: Dial = (options, events) => new WebSocketClient(options, events);
 
-/** Dials with the token of that moment; with the last good one while `source` fails. @throws when it fails the first time */
+/**
+ * Wraps `dial` so that each connection uses the current token. If reading the token fails later, the last valid token
+ * is used. Throws if the first read fails.
+ */
 export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
   if (source === undefined) return dial;
   const present = (): string => checkedToken(typeof source === 'function' ? source() : source, 'token');
@@ -33,35 +36,35 @@ export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
     try {
       token = present();
     } catch {
-      // as while its file is being replaced
+      // Keep the previous token. Its file may be in the middle of being replaced.
     }
     return dial({ ...options, token }, events);
   };
 }
 
 export interface SocketOptions {
-  /** host:port */
+  /** The node's address, as host:port. */
   readonly address: string;
-  /** The cluster id that the replica must have; empty: any. */
+  /** The expected cluster id. If empty, any cluster is accepted. */
   readonly cluster: string;
-  /** For the replica's log. */
+  /** The client's name, for the node's log. */
   readonly name: string;
-  /** Until the welcome. */
+  /** The time allowed for connecting, up to the node's welcome frame. */
   readonly connectTimeoutMs: number;
-  /** A replica that is silent for so long is asked for a sign of life; silent for as long again, it is left. */
+  /** The node is pinged after this long without traffic, and disconnected if the same time passes again. */
   readonly silenceMs: number;
   readonly clock: Clock;
   readonly dial: Dial;
   readonly tls?: Tls | undefined;
-  /** What to ask for. Default: nothing. */
+  /** The optional protocol features to request. Default: none. */
   readonly features?: Features | undefined;
 }
 
 export interface SocketEvents {
   welcome(socket: ReplicaSocket, welcome: Welcome): void;
-  /** After the welcome. Valid during the call. */
+  /** Delivers a frame that arrived after the handshake. It is valid only during the call. */
   frame(socket: ReplicaSocket, frame: Uint8Array): void;
-  /** Once, and nothing after it; not after `close()`. */
+  /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
   gone(socket: ReplicaSocket, reason: EraftError): void;
 }
 
@@ -82,11 +85,11 @@ export class ReplicaSocket {
     this.#events = events;
     this.#socket = this.#dial();
     this.#timer = options.clock.after(options.connectTimeoutMs, () => {
-      this.#end(unreachable(this.address, `no answer within ${options.connectTimeoutMs} ms`));
+      this.#end(unreachable(this.address, `no response within ${options.connectTimeoutMs} ms`));
     });
   }
 
-  /** What the replica said of itself; undefined until then. */
+  /** The node's handshake response. Undefined until the handshake is complete. */
   get welcome(): Welcome | undefined {
     return this.#welcome;
   }
@@ -95,7 +98,7 @@ export class ReplicaSocket {
     this.#socket.send(frame);
   }
 
-  /** Leaves without a word of it to the events. */
+  /** Closes the connection without emitting an event. */
   close(): void {
     if (this.#over) return;
     this.#over = true;
@@ -103,7 +106,7 @@ export class ReplicaSocket {
     this.#hangUp();
   }
 
-  /** Leaves because of what the replica did. */
+  /** Closes the connection because of an error, and reports it through `onClosed`. */
   fail(reason: EraftError): void {
     this.#end(reason);
   }
@@ -130,7 +133,7 @@ export class ReplicaSocket {
     if (this.#over) return;
     this.#heard = true;
     if (!isBinary) {
-      this.#end(malformed('text, where frames are binary'));
+      this.#end(malformed('text message instead of a binary frame'));
       return;
     }
     if (this.#welcome !== undefined) {
@@ -148,7 +151,7 @@ export class ReplicaSocket {
   #greet(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
     if (kind === FRAME.error) throw decodeError(frameBody(frame));
-    if (kind !== FRAME.welcome) throw malformed(`frame of kind ${kind} before the welcome`);
+    if (kind !== FRAME.welcome) throw malformed(`frame of kind ${kind} before the handshake completed`);
     const welcome = decodeWelcome(frameBody(frame));
     checkWelcome(welcome, this.#options);
     this.#welcome = welcome;
@@ -157,14 +160,17 @@ export class ReplicaSocket {
     this.#events.welcome(this, welcome);
   }
 
-  /** Notices a replica that is gone without having closed: a lost machine, a stopped process, a cut network. */
+  /**
+   * Detects a node that stopped responding without closing the connection, as after a machine failure, a process pause
+   * or a network partition.
+   */
   #watch(): void {
     this.#heard = false;
     this.#timer = this.#options.clock.after(this.#options.silenceMs, () => {
       if (this.#over) return;
       if (this.#heard) this.#asked = false;
       else if (this.#asked) {
-        this.#end(unreachable(this.address, `no sign of life for ${2 * this.#options.silenceMs} ms`));
+        this.#end(unreachable(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
         return;
       } else {
         this.#asked = true;
@@ -186,7 +192,10 @@ export class ReplicaSocket {
   }
 }
 
-/** A replica that forbids the connection does so the next time, too: its answer is about the address or the client. */
+/**
+ * Maps a connection failure to an error. HTTP 401 and 403 map to non-retryable codes, because the node would reject the
+ * same client again.
+ */
 function unreachable(address: string, why: string, cause?: unknown): EraftError {
   if (cause instanceof HandshakeRefusal && cause.status === 401)
     return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${why}`);
@@ -196,14 +205,14 @@ function unreachable(address: string, why: string, cause?: unknown): EraftError 
   return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${why}`, { cause });
 }
 
-/** @throws ERAFT_VERSION, ERAFT_WRONG_CLUSTER, ERAFT_BAD_REQUEST */
+/** @throws ERAFT_VERSION, ERAFT_WRONG_CLUSTER or ERAFT_BAD_REQUEST if the client cannot use this node. */
 function checkWelcome(welcome: Welcome, options: SocketOptions): void {
   const { version, cluster } = welcome;
   if (version < PROTOCOL_VERSION_MIN || version > PROTOCOL_VERSION_MAX) {
     const range = `${PROTOCOL_VERSION_MIN} to ${PROTOCOL_VERSION_MAX}`;
     throw new EraftError(
       'ERAFT_VERSION',
-      `${options.address} speaks protocol version ${version}, this client ${range}: update the older one`,
+      `${options.address} uses protocol version ${version}, but this client supports ${range}: update the older side`,
     );
   }
   if (options.cluster !== '' && cluster !== options.cluster) {
@@ -211,5 +220,5 @@ function checkWelcome(welcome: Welcome, options: SocketOptions): void {
     throw new EraftError('ERAFT_WRONG_CLUSTER', message);
   }
   const limits = [welcome.keyBytesMax, welcome.valueBytesMax, welcome.batchCommandsMax, welcome.inflightBatchesMax];
-  if (limits.includes(0)) throw malformed('a welcome with a limit of 0');
+  if (limits.includes(0)) throw malformed('handshake response with a limit of 0');
 }

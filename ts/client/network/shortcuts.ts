@@ -1,6 +1,7 @@
-// Connections beside the one to the cluster: straight to the nodes that lead the shards in use.
+// Direct connections to the leaders of the shards in use, in addition to the client's main connection.
 //
-// Any node passes on what another one has to answer, so nothing depends on them: what finds no shortcut goes the usual way.
+// They are only an optimization. Every node forwards requests, so a request without a leader connection uses the main
+// one.
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
@@ -15,45 +16,46 @@ export interface ShortcutsOptions {
   readonly clock: Clock;
   readonly random: Random;
   dial(address: string, events: SocketEvents): ReplicaSocket;
-  /** Valid during the call. */
+  /** Delivers a frame, which is valid only during the call. */
   onFrame(frame: Uint8Array): void;
-  /** These requests may have arrived, and will not be answered. */
+  /** Reports requests that will receive no response, and may or may not have reached the node. */
   onLost(requests: readonly number[], reason: EraftError): void;
 }
 
-/** More nodes than this are reached through others. */
+/** Leaders beyond this number are reached through the main connection. */
 const NODES_MAX = 32;
-/** One that was not used for so long is closed. */
+/** A connection that is unused for this long is closed. */
 const IDLE_MS = 30_000;
-/** Also before the first attempt: many clients come to know a new leader at once. */
+/** The backoff also delays the first attempt, because many clients learn of a new leader at the same time. */
 const BACKOFF = { firstMs: 200, mostMs: 30_000 };
 
 const DIRECT: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
 
 export class Shortcuts {
   readonly #options: ShortcutsOptions;
-  /** By group. */
+  /** The last known leader of each group. */
   readonly #leaders = new Map<number, Leader>();
-  /** By address. */
+  /** The connections, by address. */
   readonly #all = new Map<string, Shortcut>();
-  /** Whose frame is being taken. */
+  /** The connection whose frame is being passed to `onFrame`, if any. */
   #heard: Shortcut | undefined;
 
   constructor(options: ShortcutsOptions) {
     this.#options = options;
   }
 
-  /** That node leads the group. */
+  /** Records the leader of a group. */
   lead(group: number, leader: Leader): void {
     if (isEndpoint(leader.address)) this.#leaders.set(group, leader);
     else this.#leaders.delete(group);
   }
 
   /**
-   * Sends writes, watches, and reads of keys: whatever may need a view stays with the node that holds it.
+   * Sends a write, watch or point read directly to its shard's leader. Requests that may use a read snapshot must use
+   * the main connection, whose node holds the snapshot.
    *
-   * @param here - the node at the other end of the usual way
-   * @returns false: it has to go that way
+   * @param mainNodeId - The id of the node at the other end of the main connection.
+   * @returns False if the caller must send the frame over the main connection.
    */
   send(frame: Uint8Array, here: number | undefined): boolean {
     if (this.#leaders.size === 0) return false;
@@ -64,7 +66,11 @@ export class Shortcuts {
     return this.#to(leader.address)?.send(frame, request) ?? false;
   }
 
-  /** The node whose frame is being taken will not do. @returns false: it did not come by a shortcut */
+  /**
+   * Fails the connection whose frame is being dispatched.
+   *
+   * @returns False if that frame did not come from a leader connection.
+   */
   fail(reason: EraftError): boolean {
     this.#heard?.fail(reason);
     return this.#heard !== undefined;
@@ -84,7 +90,7 @@ export class Shortcuts {
     const known = this.#all.get(address);
     if (known !== undefined || this.#all.size >= NODES_MAX) return known;
     const take = (frame: Uint8Array, isLed: boolean): void => {
-      if (!isLed) this.#leaders.delete(readFrameHeader(frame).group); // whoever knows better tells
+      if (!isLed) this.#leaders.delete(readFrameHeader(frame).group); // A later leader hint replaces this stale entry.
       this.#heard = shortcut;
       try {
         this.#options.onFrame(frame);
@@ -98,9 +104,10 @@ export class Shortcuts {
   }
 }
 
-/** @param isLed - false: the node refuses the request, as it does not lead the group */
+/** @param isLeader - False if the node rejected the request because it does not lead the group. */
 type Take = (frame: Uint8Array, isLed: boolean) => void;
 
+/** A connection to one node. It is dialled on demand and closed when idle. */
 class Shortcut {
   readonly #address: string;
   readonly #options: ShortcutsOptions;
@@ -121,7 +128,10 @@ class Shortcut {
     this.#look();
   }
 
-  /** @returns false: not now, but maybe soon */
+  /**
+   * Sends the frame and returns true if the connection is ready. Otherwise returns false, and starts connecting if
+   * necessary.
+   */
   send(frame: Uint8Array, request: number): boolean {
     this.#isUsed = true;
     if (this.#backoff.waiting) return false;
@@ -164,17 +174,18 @@ class Shortcut {
 
   #onFrame(socket: ReplicaSocket, frame: Uint8Array): void {
     if (isAboutCluster(frame)) {
-      // The other connection goes where the cluster is led. Who was removed can do nothing for anybody.
+      // Only the main connection follows the meta group's leader. Here the frame matters only if this node was removed.
       if (decodeLeader(frameBody(frame)).removed === true)
-        socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'a node that was removed'));
+        socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
       return;
     }
     const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
     const isLed = code !== 'ERAFT_NOT_LEADER';
     this.#take(frame, isLed);
-    if (socket !== this.#socket) return; // it has failed
+    if (socket !== this.#socket) return; // Delivering the frame failed this connection.
     this.#unanswered.remove(readFrameHeader(frame).request);
-    if (code !== undefined && isLed) this.#backoff.wait(() => undefined); // others may know better where to go
+    // After an error, use the main connection for a while; its node may have newer routing information.
+    if (code !== undefined && isLed) this.#backoff.wait(() => undefined);
   }
 
   #look(): void {
@@ -191,7 +202,7 @@ class Shortcut {
   }
 }
 
-/** Who leads the first group. */
+/** Returns true if the frame announces the leader of the meta group. */
 function isAboutCluster(frame: Uint8Array): boolean {
   return frame[0] === FRAME.leader && readFrameHeader(frame).group === DEFAULT_GROUP;
 }

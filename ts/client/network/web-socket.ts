@@ -1,13 +1,14 @@
-// A WebSocket client (RFC 6455) of what the protocol of a replica needs, made for many small messages.
+// A minimal WebSocket client (RFC 6455), optimized for many small messages. It supports no extensions, subprotocols,
+// redirects or proxies.
 //
-// Out:  what is sent in one go leaves in one write, copied into a buffer that is filled again once the system has it: the
-//       bytes that were given to send() may change at once, also while a slow connection still holds the copy.
-// In:   read into one buffer for as long as the connection lasts; a message is handed out as a view of it.
-// Start at message-reader.ts for what is checked of the other side.
-// Not:  extensions, subprotocols, redirects, proxies.
+// Sending: messages are copied into a reusable buffer, which is flushed in one write on the next tick. The caller may
+// modify its bytes as soon as send() returns, even if the connection is slow.
 //
-// The mask is zeros, so a frame is sent as it is: masking protects proxies from scripts of browsers, which cannot choose
-// the bytes here, and costs a pass over them.
+// Receiving: the socket reads into one long-lived buffer, and messages are delivered as views of it. message-reader.ts
+// validates the server's frames.
+//
+// The masking key is zero, so payloads are sent unchanged. Masking protects proxies from scripts in browsers, which
+// does not apply here, and it would cost an extra pass over the data.
 import { randomBytes } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
 import { networkReason } from '../../base/network-reason.js';
@@ -18,37 +19,40 @@ import { checkResponse, HEAD_END, RESPONSE_BYTES_MAX, refusalBytes, requestOf } 
 import { MessageReader, type MessageSink, OPCODE, WebSocketViolation } from './message-reader.js';
 
 export interface WebSocketEvents {
-  /** From now on messages may be sent. */
+  /** The handshake is complete, and messages may be sent. */
   open(): void;
-  /** `payload` is a view, valid during the call. */
+  /** Delivers a message. `payload` is valid only during the call. */
   message(payload: Uint8Array, binary: boolean): void;
-  /** A sign of life that is no message. */
+  /** A ping or pong was received. */
   heard(): void;
-  /** Once, and nothing after it; not after `close` or `terminate`. */
+  /**
+   * Reports that the connection has ended. Called at most once, as the last event, and not after `close` or
+   * `terminate`.
+   */
   gone(why: string, cause?: unknown): void;
 }
 
 export interface WebSocketOptions {
-  /** host:port, as `parseEndpoints` wants it. */
+  /** The server's address as host:port, in the format that `parseEndpoints` accepts. */
   readonly address: string;
   readonly token?: string | undefined;
   readonly path: string;
-  /** Of a message that is received. */
+  /** The maximum size of a received message. */
   readonly messageBytesMax: number;
   readonly tls?: Tls | undefined;
 }
 
-/** What is sent in one go and fits in here is copied and leaves in one write. */
+/** The size of the buffer in which the messages of one tick are combined into one write. */
 const OUT_BYTES = 64 * 1024;
 const HEAD_BYTES_MAX = 14;
 const FINAL = 0x80;
 const MASKED = 0x80;
 const NOTHING = Buffer.alloc(0);
 
-/** What may wait in the socket before pings are not answered any more. */
+/** Pings are not answered while more than this many bytes are queued in the socket. */
 const QUEUED_BYTES_MAX = 64 * 1024;
 
-/** Time for the other side to say goodbye, too. */
+/** How long to wait for the server to close its side before the socket is destroyed. */
 const GOODBYE_MS = 250;
 const NORMAL = 1000;
 
@@ -61,12 +65,12 @@ export class WebSocketClient implements MessageSink {
   readonly #reader: MessageReader;
   readonly #key = randomBytes(16).toString('base64');
   #state: State = 'dialling';
-  /** What has come of the answer to the handshake. */
+  /** The bytes of the handshake response that have arrived so far. */
   #response = NOTHING;
   #out = Buffer.allocUnsafeSlow(OUT_BYTES);
   #outBytes = 0;
   #flushing = false;
-  /** The events have been told of the end, or want to hear nothing. */
+  /** True once `onClosed` has been emitted, or the owner has closed the connection. */
   #silent = false;
 
   constructor(options: WebSocketOptions, events: WebSocketEvents) {
@@ -88,8 +92,8 @@ export class WebSocketClient implements MessageSink {
       },
     };
     this.#socket = tls?.connect(target) ?? connect(target);
-    // Pending calls keep the process alive, not the socket that they wait on. A name with several addresses gets a new
-    // handle for each one that is tried, and a new handle counts again.
+    // Pending calls keep the process alive, so the socket must not. For a host name with several addresses, each
+    // attempt creates a new handle, which has to be unref'd again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
     const ready = tls === undefined ? 'connect' : 'secureConnect';
@@ -100,14 +104,17 @@ export class WebSocketClient implements MessageSink {
     this.#socket.on('close', () => this.#gone(this.#hungUp() ?? 'the connection was closed'));
   }
 
-  /** A server that ends, or is full, does the same: so this is only a hint. */
+  /**
+   * Suggests a cause if the server closed the connection during the handshake. It is only a guess: a server that is
+   * shutting down or at its connection limit behaves the same way.
+   */
   #hungUp(error?: NodeJS.ErrnoException): string | undefined {
     if (this.#state !== 'dialling' || (error !== undefined && error.code !== 'ECONNRESET')) return undefined;
-    const guess = this.#isEncrypted ? 'it does not speak TLS' : 'this port takes only TLS';
-    return `the connection was closed before an answer; perhaps ${guess}, or it is not for clients`;
+    const guess = this.#isEncrypted ? 'the server does not use TLS' : 'this port requires TLS';
+    return `the connection was closed before the handshake completed; perhaps ${guess}, or this is not a client port`;
   }
 
-  /** Sends a copy of a message, together with others of this moment. */
+  /** Copies a message into the send buffer, which is flushed on the next tick. */
   send(payload: Uint8Array): void {
     if (this.#state === 'open') this.#append(OPCODE.binary, payload);
   }
@@ -116,14 +123,14 @@ export class WebSocketClient implements MessageSink {
     if (this.#state === 'open') this.#append(OPCODE.ping, NOTHING);
   }
 
-  /** Says goodbye and leaves. */
+  /** Sends a close frame and closes the connection. */
   close(): void {
     this.#silent = true;
     if (this.#state === 'open') this.#leave(NORMAL);
     else if (this.#state === 'dialling') this.terminate();
   }
 
-  /** Leaves without a word. */
+  /** Destroys the socket without sending a close frame. */
   terminate(): void {
     this.#silent = true;
     this.#end();
@@ -153,7 +160,7 @@ export class WebSocketClient implements MessageSink {
     const head = response.toString('latin1', 0, Math.max(end, 0));
     const body = end + HEAD_END.length;
     if (response.length < Math.min(body + refusalBytes(head), RESPONSE_BYTES_MAX)) {
-      this.#response = response; // the reason is on its way
+      this.#response = response; // Wait for the rest of the body, which explains the rejection.
       return;
     }
     checkResponse(head, response.toString('utf8', body), this.#key);
@@ -163,24 +170,27 @@ export class WebSocketClient implements MessageSink {
     this.#reader.push(response.subarray(body));
   }
 
-  /** For the reader. */
+  /** Implements `MessageSink`. */
   message(payload: Uint8Array, binary: boolean): void {
     this.#events.message(payload, binary);
   }
 
-  /** For the reader. */
+  /** Implements `MessageSink`. */
   control(opcode: number, payload: Uint8Array): void {
     if (opcode === OPCODE.ping) this.#pong(payload);
     this.#events.heard();
   }
 
-  /** For the reader. */
+  /** Implements `MessageSink`. */
   goodbye(code: number | undefined): void {
     this.#leave(code ?? NORMAL);
     this.#gone(`the connection was closed (${code ?? 'without a code'})`);
   }
 
-  /** Left out when the other side does not read: else pings without end would fill the memory, and what waits is an answer, too. */
+  /**
+   * Answers a ping, unless the server is not reading. Otherwise a flood of pings could exhaust memory; the queued data
+   * shows liveness just as well.
+   */
   #pong(payload: Uint8Array): void {
     if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#append(OPCODE.pong, payload);
   }
@@ -211,9 +221,12 @@ export class WebSocketClient implements MessageSink {
   };
 
   /**
-   * Claim: bytes are not overwritten before the system has taken them.
-   * Why:   a write that is done at once has nothing left in the queue of the socket when it returns; any other keeps its bytes.
-   *        TLS does no write at once, and a copy costs less than a new buffer each time.
+   * Writes the send buffer to the socket.
+   *
+   * Claim:   the buffer is not overwritten before the kernel has consumed its bytes.
+   * Why:     the buffer is reused only if the write completed synchronously, which an empty socket queue shows.
+   *          Otherwise the socket keeps it and a new one is allocated. Writes with TLS or behind queued data never
+   *          complete synchronously, so they get a copy, which is cheaper than a new buffer each time.
    */
   #flush(): void {
     if (this.#outBytes === 0) return;
@@ -233,7 +246,7 @@ export class WebSocketClient implements MessageSink {
     return copy;
   }
 
-  // The end.
+  // Closing.
 
   #leave(code: number): void {
     this.#append(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
@@ -257,7 +270,7 @@ export class WebSocketClient implements MessageSink {
   }
 }
 
-/** @returns the place behind it */
+/** Writes a frame header at `start`, and returns the offset after it. */
 function writeHead(out: Uint8Array, start: number, opcode: number, bytes: number): number {
   let at = start;
   out[at++] = FINAL | opcode;
@@ -269,14 +282,14 @@ function writeHead(out: Uint8Array, start: number, opcode: number, bytes: number
     out[at++] = bytes;
   } else {
     out[at++] = MASKED | 127;
-    out.fill(0, at, at + 4); // no message is that long
+    out.fill(0, at, at + 4); // The high 32 bits of the length are always zero.
     at += 4;
     out[at++] = bytes >>> 24;
     out[at++] = bytes >>> 16;
     out[at++] = bytes >>> 8;
     out[at++] = bytes;
   }
-  out[at++] = 0; // the mask
+  out[at++] = 0; // The masking key.
   out[at++] = 0;
   out[at++] = 0;
   out[at++] = 0;

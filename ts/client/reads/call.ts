@@ -1,24 +1,24 @@
-// A point read from the caller's side.
+// The state of one point read, and the error handling that all reads share.
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entries.js';
 import { Call } from '../call.js';
 import { isAboutReplica } from '../channel.js';
 import type { Codec } from '../codec.js';
 
-/** Where a read waits. */
+/** The queue or batch that currently holds a read. Its last error explains a timeout. */
 export interface ReadPlace {
   readonly lastRefusal: EraftError | undefined;
 }
 
 export type ReadWant = 'value' | 'entry' | 'entries' | 'existence';
 
-/** One get, getEntry, has or getMany: a run of keys within one ReadBatch. */
+/** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
 export class ReadCall extends Call {
   readonly want: ReadWant;
   readonly codec: Codec<unknown, unknown>;
-  /** As they are handed out; empty where no entry is. */
+  /** The keys in the caller's encoding, for the returned entries. Empty if the call returns no entries. */
   readonly keys: readonly unknown[];
-  /** How many keys it takes in its batch. */
+  /** The number of keys that the call occupies in its batch. */
   readonly count: number;
   readonly #resolve: (value: never) => void;
   place: ReadPlace | undefined;
@@ -41,14 +41,14 @@ export class ReadCall extends Call {
   }
 
   withdraw(): undefined {
-    return undefined; // its keys stay in the batch, and nobody hears the answer
+    return undefined; // The keys stay in the batch, and their results are discarded.
   }
 
   expired(): EraftError {
     return readExpired('the read', this.place?.lastRefusal);
   }
 
-  /** Reads its entries, the next of `entries`. @throws TypeError for bytes that are not the text that they should be */
+  /** Consumes this call's entries from the response and returns its result. @throws TypeError for invalid UTF-8. */
   take(entries: EntryReader): unknown {
     if (this.want === 'entries') return this.keys.map((key) => this.#entry(entries, key));
     if (this.want === 'entry') return this.#entry(entries, this.keys[0]);
@@ -63,27 +63,27 @@ export class ReadCall extends Call {
     return { key, value: this.codec.value(entries.copyValue()), revision: entries.revision };
   }
 
-  /** After PendingCalls.settle. */
+  /** Resolves the promise. Call it only after `PendingCalls.settle` has returned true. */
   resolve(value: unknown): void {
     this.#resolve(value as never);
   }
 }
 
-/** Refusals that say what a request has waited for. */
+/** Errors whose message explains a timeout, and is therefore included in the timeout error. */
 const TELLING = ['ERAFT_READ_TIMEOUT', 'ERAFT_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LENT'];
 
-/** What a read is told when its time is up. */
+/** Creates the error for a read that reached its deadline. `cause` is the last error that the read received. */
 export function readExpired(what: string, cause: EraftError | undefined): EraftError {
   if (cause?.code === 'ERAFT_UNAVAILABLE' || cause?.code === 'ERAFT_OVERLOADED') {
-    return new EraftError(cause.code, `no answer in time to ${what}: ${cause.message}`, { cause });
+    return new EraftError(cause.code, `${what} timed out: ${cause.message}`, { cause });
   }
   const why = cause !== undefined && TELLING.includes(cause.code) ? `: ${cause.message}` : '';
-  return new EraftError('ERAFT_READ_TIMEOUT', `no answer in time to ${what}${why}`, { cause });
+  return new EraftError('ERAFT_READ_TIMEOUT', `${what} timed out${why}`, { cause });
 }
 
 /**
- * A read changes nothing, so whatever is about the replica or the moment is tried again, elsewhere or later. Not in a group that no
- * longer has the keys: that is for whoever knows the shards.
+ * Returns true if a read should be resent to the same group. Reads have no side effects, so all transient errors and
+ * node failures qualify. A stale route does not: the router must find the new shard first.
  */
 export function mayRead(error: EraftError): boolean {
   if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_NOT_HERE') return false;

@@ -1,4 +1,5 @@
-// A cut, as its client holds it: several shards at one moment. The node at the other end makes it, and keeps it for this connection.
+// The client's handle on a cross-shard snapshot. The connected node creates the snapshot and keeps it for this
+// connection.
 
 import type { Bytes } from '../../base/bytes.js';
 import { compareBytes } from '../../base/bytes.js';
@@ -19,9 +20,9 @@ import type { Shard } from '../shards.js';
 import type { SingleRequests } from '../single-request.js';
 
 export interface CutOptions {
-  /** Apart from each other. */
+  /** The key ranges to include. They must not overlap. */
   readonly ranges: readonly Range[];
-  /** For one round of point reads. */
+  /** True for a short-lived snapshot that serves one round of point reads. */
   readonly brief: boolean;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
@@ -29,7 +30,7 @@ export interface CutOptions {
 
 export class OpenCut {
   readonly id: number;
-  /** Of the channel. */
+  /** The channel generation in which the snapshot was opened. The snapshot is lost if it changes. */
   readonly generation: number;
   readonly #channel: Channel;
   readonly #shards: readonly (CutRange & { readonly shard: Shard })[];
@@ -41,19 +42,19 @@ export class OpenCut {
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
-    // No neighbour: they keep their ranges, whatever splits.
+    // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
     this.#shards = shards.map((each) => ({ ...each, shard: { ...keysOf(each), group: each.group, neighbour: 0 } }));
     this.#leave = channel.stay();
   }
 
-  /** Whoever gets one has to `close` it. @throws EraftError, as any read */
+  /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
   static async open(channel: Channel, singles: SingleRequests, o: CutOptions): Promise<OpenCut> {
     const ranges = o.ranges.map(({ first, end }) => ({ first: hexOf(first), end: hexOf(end) })).sort(byFirst);
     return await singles.ask({
       frame: encodeCutRequest({ what: 'open', ranges, brief: o.brief }),
       kind: FRAME.cut,
       answerKind: FRAME.cutReply,
-      what: 'the request for one moment of several shards',
+      what: 'the request for a cross-shard snapshot',
       deadline: o.deadline,
       signal: o.signal,
       generation: undefined,
@@ -62,18 +63,24 @@ export class OpenCut {
     });
   }
 
-  /** The shard that had this key, if it is in the cut. */
+  /**
+   * Returns the shard that contained `key` when the snapshot was taken, or undefined if the snapshot does not cover the
+   * key.
+   */
   of(key: Bytes): Shard | undefined {
     return shardWith(this.#shards, hexOf(key))?.shard;
   }
 
-  /** The same for the one in which a range begins (in which it ends, in reverse). */
+  /**
+   * Returns the snapshot's shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is
+   * set.
+   */
   edgeOf({ first, end }: Range, reverse: boolean): Shard | undefined {
     if (!reverse) return this.of(first);
     return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
   }
 
-  /** If that gets lost, it ends by itself a little later. */
+  /** Releases the snapshot. If the request is lost, the node releases it after a timeout. */
   close(): void {
     const channel = this.#channel;
     if (channel.isUp && channel.generation === this.generation)

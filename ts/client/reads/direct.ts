@@ -1,26 +1,28 @@
-// Gets that the replica in this process answers within the call.
+// The fast path for `get` in an embedded store: a synchronous read from the local node's memory.
 import type { Bytes, OwnBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import type { ReadMode } from '../options.js';
 
-/** undefined: there is no such key. null: it has to be read in the usual way. */
+/** Returns the value, undefined if the key does not exist, or null if the read must take the normal path. */
 export type ReadAtOnce = (key: Bytes, isLinearizable: boolean) => OwnBytes | undefined | null;
 
-/** In a row, and one more for each KiB of their values: about a millisecond. */
+/** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
 const READS_MAX = 1_024;
-/** So many gets of one turn cost less as a batch, whose looks at memory overlap. */
+/** With this many gets in a turn, a batch is cheaper, because its memory accesses overlap. */
 const CROWD = 256;
 
 /**
- * A promise that is resolved at once lets no timer fire and no socket be read. So after many of these, reads go the usual way until the
- * turn ends: a loop that waits for a value lets its writer run. They also do so after a miss, as more are likely to follow,
- * and as long as a crowd of callers fills batches.
+ * Decides when a `get` may use a cached read.
+ *
+ * An already resolved promise does not yield to timers or I/O, so a loop that polls a key could starve the key's
+ * writer. Once the budget is spent, reads therefore take the normal path until the turn ends. They also do so after a
+ * miss, because more misses are likely, and while there are enough concurrent reads to fill batches.
  */
 export class DirectReads {
   readonly #read: ReadAtOnce;
   #left = READS_MAX;
-  /** Gets of this turn that went the usual way. */
+  /** The number of gets in this turn that skipped the cached read. */
   #declined = 0;
 
   constructor(read: ReadAtOnce) {

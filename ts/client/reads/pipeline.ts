@@ -1,6 +1,7 @@
-// From the point reads of a turn to batches that one group answers over one snapshot each, and back to their callers.
+// Batches the point reads for one Raft group, sends the batches and distributes the results.
 //
-// A read may be sent as often as it takes. A call is never divided between batches, so it sees one moment of its shard.
+// Reads can be retried freely. The group serves each batch from one snapshot, and a call is never split across batches,
+// so all keys of a call are read at the same point in time.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -17,47 +18,50 @@ import { keyEmpty, keyTooLarge, tooLarge } from '../sizes.js';
 import { Lane, Silence, type Traffic } from '../traffic.js';
 import { mayRead, type ReadCall, type ReadPlace } from './call.js';
 
-/** Reads that differ in one of these cannot share a batch. */
+/** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
 export interface ReadKind {
-  /** CONSISTENCY */
+  /** A `CONSISTENCY` value. */
   readonly consistency: number;
   readonly minRevision: number;
-  /** READ_FLAG */
+  /** A combination of `READ_FLAG` bits. */
   readonly flags: number;
 }
 
-/** A read apart from any batch. */
+/** A read that was taken out of its batch in order to be routed again. */
 export interface LooseRead {
   readonly call: ReadCall;
   readonly keys: readonly Bytes[];
   readonly kind: ReadKind;
 }
 
-/** What waits to be sent, to whatever group, and memory to gather it in. Bounded by the router, which asks before it adds. */
+/**
+ * The size of the unsent reads of all groups, and a pool of encoding buffers. The router checks its limits against this
+ * before it accepts a read.
+ */
 export interface ReadBacklog {
   keys: number;
   bytes: number;
   readonly spares: Spares<ReadScratch>;
 }
 
-/** Who knows the other groups: the router. */
+/** The pipeline's interface to the router. */
 export interface ReadOwner {
   readonly backlog: ReadBacklog;
   readonly traffic: Traffic;
-  /** The shard that these reads were sorted to has split. */
+  /** Returns reads to the router because their shard has split. */
   notHere(shard: Shard, reads: readonly LooseRead[]): void;
 }
 
-/** The reads of one future batch. */
+/** A batch that has not been sent yet and still accepts reads. */
 interface Gathering {
-  /** As it was known when they came. */
+  /** The shard descriptor with which the reads were routed. */
   readonly shard: Shard;
   readonly kind: ReadKind;
   readonly scratch: ReadScratch;
   readonly calls: ReadCall[];
 }
 
-/** One ReadBatch, sent until it is answered or nobody waits for it. */
+/** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
 class ReadBatch implements Awaiting, ReadPlace {
   readonly answerKind = FRAME.values;
   outstanding = false;
@@ -104,11 +108,14 @@ export class ReadPipeline implements ReadPlace {
   readonly #parts: PipelineParts;
   readonly #owner: ReadOwner;
   readonly #backoff: Backoff;
-  /** Of batches that are not answered, also while they wait to be sent again. */
+  /** Counts the unanswered batches, including those that wait for a retry. */
   readonly #lane: Lane;
-  /** Waiting to be sent; the last one of each kind is still filled. */
+  /** The unsent batches. New reads go to the last one with matching parameters. */
   #gathering: Gathering[] = [];
-  /** Sent, and not answered. Few; and a Set would keep them alive (base/number-map.ts). */
+  /**
+   * The sent batches without a response. An array, because there are few, and a Set would delay their garbage
+   * collection (see base/number-map.ts).
+   */
   readonly #batches: ReadBatch[] = [];
   #lastRefusal: EraftError | undefined;
 
@@ -128,7 +135,7 @@ export class ReadPipeline implements ReadPlace {
     return this.#gathering.length === 0 && this.#batches.length === 0;
   }
 
-  /** Takes a read. @throws EraftError: nothing was kept of it then */
+  /** Adds a read to a batch. If this throws an EraftError, the read was not added. */
   put(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     let gathering = this.#open(shard, kind);
@@ -137,7 +144,7 @@ export class ReadPipeline implements ReadPlace {
       if (!this.#encode(gathering.scratch, keys)) {
         throw new EraftError(
           'ERAFT_BATCH_TOO_LARGE',
-          `the keys are too long for one call, which may have ${FRAME_BYTES_MAX} bytes: split it`,
+          `the keys of this call exceed the request limit of ${FRAME_BYTES_MAX} bytes; split it into smaller calls`,
         );
       }
     }
@@ -159,7 +166,7 @@ export class ReadPipeline implements ReadPlace {
     return gathering;
   }
 
-  /** @returns false when the keys do not fit into this batch, which is left as it was */
+  /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
   #encode(scratch: ReadScratch, keys: readonly Bytes[]): boolean {
     const { keys: keysBefore, dataBytes: bytesBefore } = scratch;
     const { keyBytesMax } = this.#parts.channel.limits;
@@ -182,7 +189,10 @@ export class ReadPipeline implements ReadPlace {
     return true;
   }
 
-  /** The end of a turn, or of a wait: sends what may be sent. */
+  /**
+   * Resends failed batches, then sends new ones as far as the quota allows. Called at the end of a turn and after a
+   * backoff.
+   */
   flush(): void {
     const { channel } = this.#parts;
     if (!channel.isUp || this.#backoff.waiting) return;
@@ -190,7 +200,7 @@ export class ReadPipeline implements ReadPlace {
       if (batch.outstanding) continue;
       if (!batch.wanted) {
         this.#forget(batch);
-        this.#parts.turn.touch(); // others may have waited for its place
+        this.#parts.turn.touch(); // Other batches may be waiting for the freed quota.
       } else if (channel.isUp) this.#send(batch);
     }
     while (this.#gathering.length > 0 && channel.isUp && this.#lane.hasRoom) {
@@ -240,15 +250,19 @@ export class ReadPipeline implements ReadPlace {
     this.#forget(batch);
     this.#lastRefusal = undefined;
     this.silence.end();
-    const othersWait = this.#backoff.waiting; // they were refused, and the end of the wait would have sent them
+    // Resetting the backoff cancels the retry of rejected batches, so a flush is needed.
+    const othersWait = this.#backoff.waiting;
     this.#backoff.reset();
     if (entries.leavesOut && (batch.kind.flags & READ_FLAG.noValues) === 0) this.#takeSome(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
-    // Reads of other groups, too, may have waited for its place.
+    // Reads for other groups may also be waiting for the freed quota.
     if (othersWait || this.#gathering.length > 0 || this.#owner.backlog.keys > 0) this.#parts.turn.touch();
   }
 
-  /** Hands the next entries to their call, and goes behind them whatever becomes of it. */
+  /**
+   * Settles a call with its entries. Always advances the reader past them, even if the call is already settled or
+   * decoding fails.
+   */
   #settle(call: ReadCall, entries: EntryReader): void {
     if (call.done) {
       entries.skip(call.count);
@@ -266,7 +280,10 @@ export class ReadPipeline implements ReadPlace {
     if (this.#parts.pending.settle(call)) call.resolve(value);
   }
 
-  /** The answer would have been too large: reads whose values are missing go into smaller batches. */
+  /**
+   * Handles a response that omitted values to stay within the frame limit. The affected reads are retried in smaller
+   * batches.
+   */
   #takeSome(batch: ReadBatch, body: Uint8Array): void {
     const keys = decodeReadKeys(frameBody(batch.frame));
     const { entries } = decodeReadResult(body);
@@ -291,7 +308,7 @@ export class ReadPipeline implements ReadPlace {
         room = this.#parts.channel.limits.frameBytesMax / 2 - bytes;
       }
       this.put(batch.shard, call, keys.slice(from, at), batch.kind);
-      if (room < 0) this.#openNew(batch.shard, batch.kind); // alone: nothing else may join it
+      if (room < 0) this.#openNew(batch.shard, batch.kind); // This read is so large that it needs a batch of its own.
     }
     this.#parts.turn.touch();
   }
@@ -316,7 +333,10 @@ export class ReadPipeline implements ReadPlace {
     this.#parts.turn.touch();
   }
 
-  /** So that the others do not wait with the one whose key is away. That one goes to the leader, where it has its turn. */
+  /**
+   * Splits a batch that is blocked by a transaction lock into up to eight smaller ones, so that unaffected reads can
+   * proceed. A single blocked stale read becomes linearizable, so that it waits in the leader's lock wait queue.
+   */
   #divide(batch: ReadBatch): void {
     this.#forget(batch);
     const reads = looseReads(batch).filter(({ call }) => !call.done);
@@ -328,7 +348,7 @@ export class ReadPipeline implements ReadPlace {
     this.#openNew(batch.shard, kind);
   }
 
-  /** No wait is needed any more. */
+  /** Cancels the retry delay after a reconnect. */
   onUp(): void {
     this.#backoff.reset();
   }
@@ -352,6 +372,6 @@ function sameKind(a: ReadKind, b: ReadKind): boolean {
 }
 
 export function answerTooLarge(bytes: number, bytesMax: number): EraftError {
-  const message = `the values have ${bytes} bytes or more, one answer has at most ${bytesMax}: ask for fewer keys`;
+  const message = `the values total at least ${bytes} bytes, but a response is limited to ${bytesMax}; read fewer keys per call`;
   return new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes, bytesMax });
 }

@@ -1,4 +1,4 @@
-// Brings each point read to the group that has its keys. Reads have no order, and may be sent as often as it takes.
+// Routes each point read to the Raft group that has its keys. Reads are unordered and can be retried freely.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { ReadScratch } from '../../proto/read-batch.js';
@@ -15,12 +15,12 @@ import { PartCall } from './wide-read.js';
 import { WideReads } from './wide-reads.js';
 
 export interface ReadLimits {
-  /** Keys that wait to be sent; more are refused with ERAFT_OVERLOADED. */
+  /** The maximum number of unsent keys. Further reads are rejected with ERAFT_OVERLOADED. */
   readonly queueKeysMax: number;
   readonly queueBytesMax: number;
 }
 
-/** What a group has refused, until it is known who has those keys. */
+/** Reads that were rejected because of a stale route, and wait for a newer shard map. */
 interface Strays {
   readonly shard: Shard;
   readonly reads: readonly LooseRead[];
@@ -51,14 +51,15 @@ export class ReadRouter implements ChannelUser, ReadOwner {
     shards.listen(() => this.#onMap());
   }
 
-  /** Takes a read. @throws EraftError: nothing was kept of it then */
+  /** Accepts a read. If this throws an EraftError, the read was not accepted. */
   submit(call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void {
-    // Once for a call: its keys in one shard must not leave it without room for those in the next.
+    // Check the limits once per call, so that a cross-shard read's keys for one shard cannot crowd out its keys for the
+    // next.
     const waiting = this.backlog.keys + this.#wide.waiting;
     if (waiting >= this.#limits.queueKeysMax || this.backlog.bytes >= this.#limits.queueBytesMax) {
       throw new EraftError(
         'ERAFT_OVERLOADED',
-        `too many reads are waiting to be sent: ${waiting} keys. Call again later`,
+        `the client's read queue is full with ${waiting} keys (see queueCommandsMax and queueBytesMax). Retry later`,
       );
     }
     const shard = this.#shardOf(keys);
@@ -69,7 +70,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
     }
   }
 
-  /** undefined: they are in several. */
+  /** Returns the shard that has all of the keys, or undefined if they span several shards. */
   #shardOf(keys: readonly Bytes[]): Shard | undefined {
     const shards = this.#shards;
     if (shards.only !== undefined) return shards.only;
@@ -98,7 +99,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
     this.#parts.turn.touch();
   }
 
-  /** @throws EraftError */
+  /** Adds a read to its shard's pipeline. @throws EraftError if the pipeline rejects it. */
   #place(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind, isCrowded = false): void {
     const pipeline = this.#pipelines.of(shard);
     if (this.#shards.only === undefined) pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
@@ -117,7 +118,8 @@ export class ReadRouter implements ChannelUser, ReadOwner {
   #placeAgain({ call, keys, kind }: LooseRead): void {
     if (call.done) return;
     try {
-      if (call instanceof PartCall) throw new EraftError('ERAFT_NOT_HERE', 'a shard has split'); // its round begins anew
+      // The cross-shard read then starts a new round.
+      if (call instanceof PartCall) throw new EraftError('ERAFT_NOT_HERE', 'a shard has split');
       const shard = this.#shardOf(keys);
       if (shard === undefined) this.#wide.take(call, keys);
       else this.#place(shard, call, keys, kind);
@@ -132,7 +134,7 @@ export class ReadRouter implements ChannelUser, ReadOwner {
     for (const { shard, reads } of strays) this.notHere(shard, reads);
   }
 
-  /** The end of a turn: sends what may be sent. */
+  /** Sends the queued reads. Called at the end of a turn. */
   flush(): void {
     this.#wide.flush();
     this.#pipelines.flush(this.#canSend);

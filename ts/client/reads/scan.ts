@@ -1,4 +1,5 @@
-// A scan: pages of an ordered range, one after the other and shard by shard, each asked for when the one before was taken.
+// Range scans. A scan fetches pages one at a time, shard by shard, and requests a page only after the previous one was
+// consumed.
 import { types } from 'node:util';
 import type { OwnBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -20,21 +21,22 @@ import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { OpenCut } from './cut.js';
 
 const PAGE_BYTES_DEFAULT = 256 * 1024;
-/** Names it in messages. */
-const PAGE = 'the page of a scan';
+/** Describes the request in error messages. */
+const PAGE = 'the request for a scan page';
 
 export interface ScanParts {
   readonly source: TraceSource;
   readonly channel: Channel;
   readonly singles: SingleRequests;
   readonly shards: Shards;
-  /** The one that deadlines are on. */
+  /** The clock for computing deadlines. */
   readonly clock: Clock;
   readonly timeoutMs: number;
-  /** @throws EraftError once the store is closed */
+  /** @throws EraftError if the store is closed. */
   demandOpen(): void;
 }
 
+/** The validated options of a scan. */
 interface Plan {
   readonly range: Range;
   readonly linearizable: boolean;
@@ -42,7 +44,7 @@ interface Plan {
   readonly reverse: boolean;
   readonly keysOnly: boolean;
   readonly snapshot: boolean;
-  /** Infinity: no limit. */
+  /** Infinity if there is no limit. */
   readonly limit: number;
   readonly pageBytes: number;
   readonly timeoutMs: number;
@@ -79,7 +81,7 @@ function planOf(o: ScanOptions | undefined, timeoutMs: number): Plan {
   };
 }
 
-/** The pages of a scan, none of them empty. Options are checked when the first one is asked for. */
+/** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
 async function* scanPages<K, V>(
   parts: ScanParts,
   codec: Codec<K, V>,
@@ -95,7 +97,8 @@ async function* scanPages<K, V>(
     leave?.();
     [place.view, place.cut, leave] = [undefined, undefined, undefined];
   };
-  // Who aborts need not ask for another page. A signal of its own, as Node reports many listeners of one signal as a leak.
+  // Release the snapshot as soon as the signal aborts, because the caller may never request another page. A derived
+  // signal avoids Node's leak warning about many listeners on one signal.
   const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
   signal?.addEventListener('abort', release);
   try {
@@ -104,7 +107,7 @@ async function* scanPages<K, V>(
       const { page, shard, generation } = await traced(parts.source, 'scan', undefined, ask);
       const { entries, lastKey, more } = page;
       const { range, cut } = place;
-      const hasView = plan.snapshot && cut === undefined && more; // released with its last page
+      const hasView = plan.snapshot && cut === undefined && more; // The node releases the snapshot after the last page.
       place.view = hasView ? { id: page.snapshot, shard, generation } : undefined;
       if (hasView) leave ??= parts.channel.stay();
       place.limit -= entries.length;
@@ -119,20 +122,26 @@ async function* scanPages<K, V>(
   }
 }
 
-/** The last page: later ones of the same group must not show an earlier state, whichever replicas they come from. */
+/**
+ * The group and revision of the previous page. Later pages from that group must be at least as new, whichever replica
+ * serves them.
+ */
 interface Seen {
   readonly group: number;
   readonly revision: number;
 }
 
-/** It belongs to one connection, and to the group as it was when it was opened. */
+/** A read snapshot on a node. It is tied to one connection, and to the shard's range at the time when it was opened. */
 interface PinnedView {
   readonly id: number;
   readonly shard: Shard;
   readonly generation: number;
 }
 
-/** How far a scan is. With a snapshot it has a view of one shard, or a cut of several. */
+/**
+ * The remaining range and limit of a scan. A snapshot scan also holds a read snapshot of one shard, or a cross-shard
+ * snapshot.
+ */
 interface Place {
   range: Range;
   limit: number;
@@ -143,7 +152,7 @@ interface Place {
 
 function viewIn(cut: OpenCut, range: Range, reverse: boolean): PinnedView {
   const shard = cut.edgeOf(range, reverse);
-  if (shard === undefined) throw malformed('a cut that lacks keys');
+  if (shard === undefined) throw malformed('cross-shard snapshot that does not cover the requested range');
   return { id: cut.id, shard, generation: cut.generation };
 }
 
@@ -153,7 +162,10 @@ interface Found<K, V> {
   readonly generation: number;
 }
 
-/** The next page, of the shard in which the rest of the range begins. */
+/**
+ * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
+ * needed, and follows splits.
+ */
 async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, place: Place): Promise<Found<K, V>> {
   parts.demandOpen();
   const { shards } = parts;
@@ -173,7 +185,7 @@ async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, p
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       if (error.code === 'ERAFT_KEY_LENT' && !linearizable) {
-        linearizable = true; // at the leader it has its turn
+        linearizable = true; // A linearizable read waits for the transaction lock on the leader.
         continue;
       }
       if (error.code !== 'ERAFT_NOT_HERE') throw error;
@@ -213,7 +225,8 @@ async function askShard<K, V>(
     kind: FRAME.scan,
     answerKind: FRAME.page,
     group: shard.group,
-    neighbour: place.view === undefined ? shard.neighbour : 0, // a view keeps its range
+    // A snapshot keeps its range after a split, so skip the stale-route check.
+    neighbour: place.view === undefined ? shard.neighbour : 0,
     what: PAGE,
     final: linearizable ? undefined : 'ERAFT_KEY_LENT',
     deadline,
@@ -234,12 +247,12 @@ async function askShard<K, V>(
 
 type RawEntry = Entry<OwnBytes, OwnBytes>;
 
-/** Takes everything out of the frame, which is gone after this. */
+/** Decodes a page and copies its entries, because the frame is valid only during the call. */
 function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBytes, OwnBytes> {
   const page = decodeScanPage(body);
-  if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page of at most ${limit}`);
+  if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
   if (snapshot !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
-    throw malformed('a view without an id');
+    throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];
   let lastKey: Uint8Array | undefined;
   while (page.entries.next()) {
@@ -247,18 +260,18 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBy
     entries.push({ key, value: page.entries.copyValue(), revision: page.entries.revision });
     lastKey = key;
   }
-  // The caller owns the keys that it is given and may write to them.
+  // Copy the key, because the caller owns the returned keys and may modify them.
   if (lastKey !== undefined) lastKey = new Uint8Array(lastKey);
   return { entries, revision: page.revision, more: page.more, snapshot: page.snapshot, lastKey };
 }
 
-/** Says that a view is not needed any more. If that gets lost, the view ends by itself a little later. */
+/** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
 function releaseView(channel: Channel, { id, shard, generation }: PinnedView): void {
   if (!channel.isUp || channel.generation !== generation) return;
   channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, deafTo(FRAME.viewClosed));
 }
 
-/** The entries of a scan, and its pages. */
+/** Creates the iterable that `KeyValue.scan` returns. */
 export function scanOf<K, V>(
   parts: ScanParts,
   codec: Codec<K, V>,
@@ -273,7 +286,10 @@ export function scanOf<K, V>(
   };
 }
 
-/** Bounds are copied before the call returns; what is wrong with them is told when the scan begins. */
+/**
+ * Copies the options and their bounds, so that the caller can reuse its buffers. Validation happens when the scan
+ * starts.
+ */
 function keptOptions(o: ScanOptions | undefined): ScanOptions | undefined {
   if (typeof o !== 'object' || o === null) return o;
   const kept = { ...o };

@@ -3,11 +3,14 @@ import { toLatin1 } from '../../base/bytes.js';
 const KEYS_MAX = 4_096;
 const KEY_BYTES_MAX = 256;
 
-/** The versions that keys had when a getMany over several shards last read them. They serve the next one as its first round. */
+/**
+ * Caches the key versions that recent cross-shard getMany calls returned. A later call uses them in place of the first
+ * read of its double collect.
+ */
 export class SeenVersions {
   readonly #versions = new Map<string, number>();
 
-  /** undefined: not all are known. */
+  /** Returns the version of each key, or undefined if any key is not cached. */
   of(keys: readonly Uint8Array[]): number[] | undefined {
     const versions: number[] = [];
     for (const key of keys) {

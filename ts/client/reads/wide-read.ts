@@ -1,4 +1,5 @@
-// One getMany whose keys are in several shards, and a round of it: one read for each shard, side by side.
+// One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
+// parallel.
 import { type Bytes, copyBytes, type OwnBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entries.js';
@@ -7,9 +8,12 @@ import type { Shard } from '../shards.js';
 import { ReadCall, type ReadPlace } from './call.js';
 import { answerTooLarge, type ReadKind } from './pipeline.js';
 
-/** What a round has found, in the order of the keys. */
+/** The result of one round, in the order of the call's keys. */
 export interface Sight {
-  /** The revision of each entry; the mark of an absent one, negative; 0: nothing to compare. */
+  /**
+   * For an existing key, its revision. For a missing key, its negated absence marker, which changes whenever the key
+   * may have been written. Zero if there is no version to compare.
+   */
   readonly versions: number[];
   readonly values: (OwnBytes | undefined)[];
   bytes: number;
@@ -17,13 +21,13 @@ export interface Sight {
 
 export interface WideParts {
   readonly pending: PendingCalls;
-  /** Of the values of one call: as on one shard. */
+  /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
   bytesMax(): number;
-  /** @throws EraftError */
+  /** Submits a read to one shard. @throws EraftError if the read is not accepted. */
   submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void;
 }
 
-/** The keys of one shard in one round. */
+/** The read of one shard's keys within a round. */
 export class PartCall extends ReadCall {
   readonly #places: readonly number[];
   readonly #sight: Sight;
@@ -54,7 +58,7 @@ export class PartCall extends ReadCall {
 export class WideRead implements ReadPlace {
   readonly call: ReadCall;
   readonly keys: readonly Uint8Array[];
-  /** Why the last cut has failed. */
+  /** The error of the last failed attempt to open a cross-shard snapshot. */
   refusal: EraftError | undefined;
   readonly #parts: WideParts;
   #round: PartCall[] = [];
@@ -71,10 +75,9 @@ export class WideRead implements ReadPlace {
   }
 
   /**
-   * Reads all keys once.
+   * Reads all keys once. Rejects with the same errors as a single-shard read.
    *
-   * @returns undefined: a key is not where `shards` has it
-   * @throws EraftError (rejects), as any read
+   * @returns Undefined if the round must be repeated, because a route was stale or the snapshot was lost.
    */
   round(shards: { of(key: Bytes): Shard | undefined }, kind: ReadKind): Promise<Sight | undefined> {
     const { pending } = this.#parts;
@@ -113,7 +116,7 @@ export class WideRead implements ReadPlace {
     });
   }
 
-  /** @throws TypeError for bytes that are not the text that they should be */
+  /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
   answer({ values, versions }: Sight): void {
     const { call } = this;
     const entries = call.keys.map((key, i) => {

@@ -1,4 +1,5 @@
-// getMany over several shards: the keys are read until two rounds agree. Keys that change too often for that are read from a cut.
+// Implements getMany across shards with a double collect: the keys are read repeatedly until two consecutive rounds
+// return the same versions. If the keys change too often, they are read from a cross-shard snapshot instead.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -14,7 +15,7 @@ import type { ReadKind } from './pipeline.js';
 import { SeenVersions } from './seen-versions.js';
 import { type Sight, type WideParts, WideRead } from './wide-read.js';
 
-/** The first round needs neither a majority nor values. */
+/** The first round needs only versions, and may be stale. */
 const GLANCE: ReadKind = {
   consistency: CONSISTENCY.stale,
   minRevision: 0,
@@ -22,17 +23,23 @@ const GLANCE: ReadKind = {
 };
 const READ: ReadKind = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.marks };
 const COMPARISONS_MAX = 3;
-/** Where rounds are slow, one comparison is enough. */
+/** If rounds take longer than this, fall back to a snapshot without further comparisons. */
 const COMPARING_MS_MAX = 200;
-/** Calls share a cut. If one of their shards has just died, the others go on without it after this time. */
+/**
+ * The timeout for opening a snapshot that all waiting calls share. It bounds how long one unavailable shard delays
+ * calls that do not need it.
+ */
 const CUT_MS = 3_000;
-/** After that, only calls to the same shards share one for so long. They may wait as long for it: on a busy cluster, giving up early wastes cuts. */
+/**
+ * For this long after a failure, only calls for the same set of shards share a snapshot. It is also their timeout,
+ * because giving up early on a busy cluster would waste snapshots.
+ */
 const APART_MS = 10_000;
 const ALL = '';
 
 interface Waiter {
   readonly read: WideRead;
-  /** Their groups. */
+  /** The sorted, comma-separated ids of the groups that the call reads. */
   readonly shards: string;
   readonly resolve: (sight: Sight | undefined) => void;
   readonly reject: (error: unknown) => void;
@@ -44,11 +51,14 @@ export class WideReads {
   readonly #shards: Shards;
   readonly #singles: SingleRequests;
   readonly #seen = new SeenVersions();
-  /** For the next cut: one that was asked for before a call began may be older than it. */
+  /**
+   * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before it started, which
+   * might miss earlier writes.
+   */
   #waiters: Waiter[] = [];
   readonly #cutting = new Set<string>();
   #apartUntil = Number.NEGATIVE_INFINITY;
-  /** Keys of the calls that wait for the next cut. */
+  /** The number of keys of the calls that wait for a snapshot. */
   waiting = 0;
 
   constructor(parts: PipelineParts, shards: Shards, singles: SingleRequests, submit: WideParts['submit']) {
@@ -58,18 +68,18 @@ export class WideReads {
     this.#singles = singles;
   }
 
-  /** Takes a call that is pending, and settles it. */
+  /** Runs a call that is already registered as pending, and settles it. */
   take(call: ReadCall, keys: readonly Bytes[]): void {
     this.#read(call, keys).catch((error) => this.#parts.pending.reject(call, error));
   }
 
-  // SAFETY: two rounds that agree show the store as it was between them.
-  // Claim:   at that moment each key was as both have found it.
-  // Why:     the first round shows that a version had been committed by then, however old it is. The second one is linearizable, and
-  //          begins later: so that version had not been replaced yet.
-  // Rests:   a key never has one revision twice; an absent one has a mark that changes with each write (store/recent.rs). A
-  //          linearizable read waits for the transactions that have borrowed its keys.
-  // Checked: test/scenarios/shards/many.test.ts
+  // SAFETY: two rounds with equal versions show the store at one point in time between them.
+  // Claim:   at that time, every key had the version that both rounds returned.
+  // Why:     the first round, however stale, shows that the version was committed by then. The second round is
+  //          linearizable and starts later, so it shows that the version had not been replaced yet.
+  // Assumes: a key never has the same revision twice, and a missing key has a marker that changes with every write
+  //          (store/recent.rs). A linearizable read waits for transactions that have locked its keys.
+  // Tested:  test/scenarios/shards/many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const began = this.#parts.turn.now();
@@ -88,7 +98,7 @@ export class WideReads {
     }
   }
 
-  /** undefined: it was not to be had. */
+  /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
   #fromCut(read: WideRead): Promise<Sight | undefined> {
     this.waiting += read.keys.length;
     this.#parts.turn.touch();
@@ -96,7 +106,10 @@ export class WideReads {
     return new Promise((resolve, reject) => this.#waiters.push({ read, shards, resolve, reject }));
   }
 
-  /** The end of a turn: asks for one cut at a time, for all who wait. After a failure, only calls to the same shards share one. */
+  /**
+   * Opens one snapshot at a time for all waiting calls or, after a failure, one per set of shards. Called at the end of
+   * a turn.
+   */
   flush(): void {
     if (this.#waiters.length === 0 || this.#cutting.has(ALL)) return;
     const isApart = this.#parts.turn.now() < this.#apartUntil;
@@ -146,7 +159,10 @@ export class WideReads {
     cut.close();
   }
 
-  /** One key of each shard: a cut has whole shards, and the caller may have no right to the keys between its own. */
+  /**
+   * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
+   * for the keys between its own.
+   */
   #rangesOf(waiters: readonly Waiter[]): Range[] {
     const keys = new Map<number, Uint8Array>();
     for (const { read } of waiters) for (const key of read.keys) keys.set(this.#shards.of(key).group, key);

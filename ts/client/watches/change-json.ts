@@ -1,4 +1,4 @@
-// A change as HTTP and the command line show it.
+// Converts a watch event to the JSON that the HTTP API and the CLI print.
 import { jsonBytes } from '../../base/bytes.js';
 import type { Change } from '../key-value.js';
 

@@ -1,7 +1,9 @@
-// Where a watch is: a place in the history of each shard that has some of its keys. And the same as text.
+// Watch cursors. A cursor holds one position in the change log of each shard that the watch covers.
+//
+// In the text form, the fields after `end` are repeated for each shard, and keys are in base64url:
 //
 // ```text
-// cluster ~ end ~ group . position . first . unsent ~ …          keys in base64url
+// cluster ~ end ~ group . position . first . unsent ~ …
 // ```
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { UINT32_MAX } from '../../base/limits.js';
@@ -9,21 +11,23 @@ import type { HistoryPlace } from '../../proto/change-frames.js';
 import { FIRST_KEY } from '../../proto/command-batch.js';
 import type { Range } from '../range.js';
 
-/** The part of a watch that one group serves. */
+/** The key range and change-log position of a watch within one shard. */
 export interface Trail extends HistoryPlace, Range {
-  /** Keys from this one on are still to be told as they are; empty: none. */
+  /**
+   * The key at which the initial scan of existing keys continues. Empty if that scan is complete or was not requested.
+   */
   readonly unsent: Uint8Array;
 }
 
 const NONE = new Uint8Array(0);
 const TRAIL = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
 
-/** Which a range can have. */
+/** Returns the smallest valid key of a range. An unbounded range starts with the empty key, which is not valid. */
 export function firstKeyOf({ first }: Range): Uint8Array {
   return first.length > 0 ? first : FIRST_KEY;
 }
 
-/** What becomes of a trail that has come to a split: the keys from `key` on go on in `group`. */
+/** Applies a shard split to a cursor: keys from `key` upward continue at the start of the change log of `group`. */
 export function splitTrail(trail: Trail, key: Uint8Array, group: number): Trail[] {
   const { first, end, unsent } = trail;
   if (end.length > 0 && compareBytes(end, key) <= 0) return [trail];
@@ -35,7 +39,7 @@ export function splitTrail(trail: Trail, key: Uint8Array, group: number): Trail[
   ];
 }
 
-/** @param trails - ascending, without a gap */
+/** @param shardCursors - Must be in ascending key order, without gaps. */
 export function encodeCursor(trails: readonly Trail[]): string {
   const text = (key: Uint8Array): string => Buffer.from(key).toString('base64url');
   const { cluster = '', end = NONE } = trails.at(-1) ?? {};
@@ -45,14 +49,18 @@ export function encodeCursor(trails: readonly Trail[]): string {
   return [cluster, text(end), ...each].join('~');
 }
 
-/** How many shards it names. */
+/** Returns the number of shards in an encoded cursor. */
 export function shardsIn(cursor: string): number {
   return cursor.split('~').length - 2;
 }
 
-/** All trails are within `range`. @throws TypeError: no cursor. RangeError: one of another range */
+/**
+ * Parses a cursor, and checks that it covers exactly `range`.
+ *
+ * @throws TypeError if it is malformed, or RangeError if it belongs to another range.
+ */
 export function decodeCursor(cursor: unknown, range: Range): Trail[] {
-  const noCursor = (): TypeError => new TypeError('cursor must be a string that a watch has given out, unchanged');
+  const noCursor = (): TypeError => new TypeError('invalid cursor: pass an unmodified cursor string from a watch batch');
   const bytes = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));
   const [cluster = '', last, ...each] = typeof cursor === 'string' ? cursor.split('~') : [];
   if (!/^[\da-f]{32}$/.test(cluster) || each.length === 0) throw noCursor();
@@ -75,7 +83,7 @@ export function decodeCursor(cursor: unknown, range: Range): Trail[] {
   if (!ascends || !trails.every(staysWithin) || new Set(trails.map(({ group }) => group)).size < trails.length)
     throw noCursor();
   if (!equalBytes(trails[0]?.first ?? NONE, range.first) || !equalBytes(bytes(last), range.end))
-    throw new RangeError('the cursor is of a watch of other keys: give the same key, prefix or range');
+    throw new RangeError('the cursor belongs to a watch of different keys: pass the same key, prefix or range');
   return trails;
 }
 

@@ -1,11 +1,12 @@
-// Follows the histories of all shards that have keys of a range.
+// Long-polls the change logs of all shards that overlap a watched range.
 //
-// SAFETY: every change once, and those of a key in order.
-// Claim:   whichever replicas answer, and whatever is lost on the way.
-// Why:     a trail has one request under way, which names its position, and moves only by the answer. A history is the same on every
-//          replica. A key is in one trail, and goes to another only behind the split, with all that came before it handed out.
-// Rests:   a replica refuses a position behind which anything is missing (native/core/src/store/history.rs).
-// Checked: test/scenarios/watch.test.ts
+// SAFETY: every change is delivered once, and the changes of one key are delivered in order.
+// Claim:   this holds whichever replicas respond, and whichever messages are lost.
+// Why:     each shard cursor has one request in flight, which carries its position, and only the response advances it.
+//          A change log is identical on all replicas. A key belongs to one shard cursor, and moves to another only at
+//          the split's position in the log, after all earlier changes were delivered.
+// Assumes: a replica rejects a position if any later change has been discarded (native/core/src/store/history.rs).
+// Tested:  test/scenarios/watch.test.ts
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE } from '../../proto/change-frames.js';
@@ -15,23 +16,29 @@ import { EMPTY_RANGE, partIn, type Range, rangeBeyondShard } from '../range.js';
 import { firstKeyOf, splitTrail, type Trail } from './cursor.js';
 import { askHistory, type HistoryPage, type HistoryParts, mayPass, pause, type RawChange, tell } from './history.js';
 
-/** A request waits so long for a change, or up to twice as long. */
+/** How long a request waits for a change. Jitter up to doubles it. */
 const WAIT_MS = 10_000;
-/** The shortest wait, for a watch that has just begun. A replica ends waits only once a second, and this leaves it time for that. */
+/**
+ * The timeout for a watch that has just started. A node expires long polls only once per second, so it must be longer
+ * than that.
+ */
 const YOUNG_WAIT_MS = 2_000;
 const PAUSE_MS = 10;
-/** Of the pages of all trails together, and of one at least. */
+/** The page size budget, which is divided among the shards of a watch; and the minimum for one shard. */
 const PAGES_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
 const NONE = new Uint8Array(0);
 
 export interface Step {
   readonly changes: readonly RawChange[];
-  /** Behind them. */
+  /** The positions after these changes. */
   readonly trails: readonly Trail[];
 }
 
-/** The places of now. Writes that are called later come behind them, in the shards that this client knows of. */
+/**
+ * Returns cursors at the current end of the change logs. In the shards that the client knows of, writes that are called
+ * later are ordered after these positions.
+ */
 export async function beginTrails(
   parts: HistoryParts,
   range: Range,
@@ -48,14 +55,17 @@ export async function beginTrails(
   return (await Promise.all(begun)).flat();
 }
 
-/** Of a range that is thought to be in one shard. */
+/**
+ * Starts a watch on a range that the shard map places in one shard. A write command enables the shard's change log and
+ * returns its end. If the shard has split, the rest of the range is started recursively.
+ */
 async function beginPart(parts: HistoryParts, range: Range, deadline: number, signal?: AbortSignal): Promise<Trail[]> {
   for (;;) {
     const told = await tell(parts, command(COMMAND.keep, firstKeyOf(range)), deadline, signal).catch((error) => {
       if (!mayPass(error)) throw error;
       if (parts.clock.now() + 2 * PAUSE_MS < deadline) return undefined;
-      const why = error.outcome === 'unknown' ? 'no answer in time' : error.message;
-      throw new EraftError('ERAFT_UNAVAILABLE', `the watch has not begun, which takes a write: ${why}`, {
+      const why = error.outcome === 'unknown' ? 'the request timed out' : error.message;
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${why}`, {
         cause: error,
       });
     });
@@ -69,7 +79,11 @@ async function beginPart(parts: HistoryParts, range: Range, deadline: number, si
   }
 }
 
-/** @throws EraftError ERAFT_HISTORY_LOST, if a replica says so in time */
+/**
+ * Checks that the change logs still reach back to the cursors. Transient errors are ignored.
+ *
+ * @throws ERAFT_HISTORY_LOST if a replica reports before the deadline that changes were discarded.
+ */
 export async function demandHistory(
   parts: HistoryParts,
   trails: readonly Trail[],
@@ -86,10 +100,11 @@ export async function demandHistory(
 }
 
 /**
- * Steps without end. Nothing is asked of a trail before its last page was taken, so a slow caller holds one page of each.
+ * Yields changes indefinitely. A shard is polled again only after its previous page was consumed, so a slow consumer
+ * buffers at most one page per shard.
  *
- * @param kinds - see `ChangeRequest`
- * @throws EraftError ERAFT_HISTORY_LOST, ERAFT_ABORTED, and whatever ends the store
+ * @param kinds - A bit mask of the change kinds to return; see `ChangeRequest`.
+ * @throws ERAFT_HISTORY_LOST, ERAFT_ABORTED, or the error with which the store was closed.
  */
 export async function* follow(
   parts: HistoryParts,
@@ -123,7 +138,7 @@ function behind(trail: Trail, { onward, unsent, changes }: HistoryPage): Trail[]
   return last?.kind === CHANGE.split ? splitTrail(moved, new Uint8Array(last.key), last.revision) : [moved];
 }
 
-/** The requests of one watch that are under way, and the answers that were not taken. */
+/** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */
 class Asking {
   readonly #parts: HistoryParts;
   readonly #kinds: number;
@@ -153,7 +168,7 @@ class Asking {
     );
   }
 
-  /** At least one. */
+  /** Waits until at least one page has arrived, and returns all buffered pages. */
   async take(): Promise<ReadonlyMap<Trail, HistoryPage>> {
     if (this.#pages.size === 0 && this.#failure === undefined) {
       await new Promise<void>((resolve) => {
@@ -167,8 +182,8 @@ class Asking {
   }
 
   /**
-   * A request cannot be taken back: after the end of its watch it keeps its place at the replica until it is answered. So it waits no
-   * longer than the watch has lived, and watches that come and go do not pile up there.
+   * Returns the deadline for a request. A request cannot be cancelled, so it stays on the node until its deadline even
+   * if the watch has ended. Limiting a long poll to the watch's age keeps short-lived watches from accumulating there.
    */
   #deadline(waits: boolean): number {
     const { clock, random } = this.#parts;
@@ -177,7 +192,7 @@ class Asking {
     return now + (waits ? Math.min(longest, Math.max(YOUNG_WAIT_MS, now - this.#begunAt)) : longest);
   }
 
-  /** An empty one where the cluster cannot answer now, or the replica has not come so far. */
+  /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
   async #page(trail: Trail, waits: boolean, pageBytes: number): Promise<HistoryPage> {
     const parts = this.#parts;
     const request = { ...trail, kinds: this.#kinds, pageBytes, keysOnly: false, waits };

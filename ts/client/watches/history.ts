@@ -1,4 +1,4 @@
-// The history of one group, as watches and locks ask for it.
+// Requests to a shard's change log. Both watches and locks use them.
 import type { OwnBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -14,16 +14,16 @@ import type { WriteRouter } from '../writes/router.js';
 
 export interface HistoryParts extends ScanParts {
   readonly writes: WriteRouter;
-  /** Its timers keep the process alive. */
+  /** A clock whose timers keep the process alive. */
   readonly deadlines: Clock;
   readonly random: Random;
-  /** See `drawSecret`. */
+  /** The random source for lock ids. If undefined, the operating system's secure generator is used. */
   readonly secretRandom: Random | undefined;
-  /** Ends what would else go on for ever. Called when the store is closed, while it still takes writes. */
+  /** Callbacks that end watches and release locks. They run when the store is closed, while it still accepts writes. */
   readonly atClose: Set<() => void>;
 }
 
-/** As `ChangeHeader` of proto/command.fbs has it. */
+/** An undecoded change. The fields are described at `ChangeHeader` in proto/command.fbs. */
 export interface RawChange {
   readonly kind: number;
   readonly cause: number;
@@ -36,7 +36,10 @@ export interface HistoryPage extends Pick<ChangeReader, 'onward' | 'unsent' | 'l
   readonly changes: readonly RawChange[];
 }
 
-/** What came of a command: its number, and where the history of its group ends, if it tells that. */
+/**
+ * The result of a lock or watch command: its numeric result, and the end of the shard's change log if the command
+ * returns it.
+ */
 export interface Told {
   readonly number: number;
   readonly place: ReturnType<typeof decodeHistoryEnd> | undefined;
@@ -53,7 +56,7 @@ const TOLD: WriteShape = {
   },
 };
 
-/** A write like any other: it keeps its place among those of the same key. */
+/** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
 export function tell(parts: HistoryParts, command: Command, deadline: number, signal?: AbortSignal): Promise<Told> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted) throw aborted(signal, 'not-applied');
@@ -74,7 +77,7 @@ export async function askHistory(
     kind: FRAME.watch,
     answerKind: FRAME.changes,
     group: request.group,
-    what: 'the next changes',
+    what: 'the request for changes',
     deadline,
     signal,
     generation: undefined,
@@ -94,7 +97,7 @@ function copyPage(body: Uint8Array): HistoryPage {
   return { changes, onward: page.onward, unsent: page.unsent, last: page.last };
 }
 
-/** Is another attempt of use, where it does no harm that the first one may have happened? */
+/** Returns true if an idempotent request should be retried. This includes errors whose outcome is unknown. */
 export function mayPass(error: unknown): error is EraftError {
   return EraftError.is(error) && error.code !== 'ERAFT_ABORTED' && (error.retryable || error.outcome === 'unknown');
 }
@@ -103,7 +106,7 @@ export function isHistoryLost(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_HISTORY_LOST';
 }
 
-/** Before another attempt: `ms`, or up to twice as long. */
+/** Waits for a random time between `ms` and twice that. */
 export function pause({ deadlines, random }: HistoryParts, ms: number): Promise<void> {
   return new Promise((resolve) => deadlines.after(ms * (1 + random()), resolve));
 }

@@ -1,4 +1,5 @@
-// A watch as its caller sees it: options, changes and cursors, how it begins anew, and how it ends.
+// Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
+// cancellation.
 import { byteLength, demandBytes } from '../../base/bytes.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
@@ -25,7 +26,10 @@ interface Plan {
 
 type Begun = readonly [plan: Plan, trails: readonly Trail[]];
 
-/** Begins at once, and holds nothing until it is iterated. What goes wrong is told then. */
+/**
+ * Fixes the watch's start position immediately, but does not poll until the watch is iterated. Errors are thrown by the
+ * iteration.
+ */
 export function watchOf<K, V>(parts: HistoryParts, codec: Codec<K, V>, o: WatchOptions | undefined): Watch<K, V> {
   const begun = begin(parts, o);
   begun.catch(() => undefined);
@@ -60,7 +64,7 @@ function keysOf(o: WatchOptions): Range {
   if (!('key' in o)) return rangeOf(o);
   demandBytes(o.key, 'key');
   if (byteLength(o.key) === 0) throw keyEmpty();
-  if (BOUNDS.some((name) => o[name] !== undefined)) throw new TypeError('a watch has a key or a range, not both');
+  if (BOUNDS.some((name) => o[name] !== undefined)) throw new TypeError('watch accepts either a key or a range, not both');
   return rangeOf({ gte: o.key, lte: o.key });
 }
 
@@ -69,7 +73,10 @@ async function fromNow(parts: HistoryParts, { range, initial, timeoutMs, signal 
   return initial ? trails.map((trail) => ({ ...trail, unsent: firstKeyOf(trail) })) : trails;
 }
 
-/** A generator hears of `return` only when it has yielded, and a watch may never do so again. */
+/**
+ * Wraps a generator so that `return()` also aborts its pending request. A plain generator handles `return()` only at
+ * its next yield, which an idle watch may never reach.
+ */
 function leavable<T>(make: (leaving: AbortController) => AsyncGenerator<T, void>): AsyncIterator<T, void> {
   const leaving = new AbortController();
   const generator = make(leaving);
@@ -134,7 +141,7 @@ async function* batchesFrom<K, V>(
   }
 }
 
-/** However long the cluster is away. */
+/** Starts the watch again at the current position, and retries for as long as the cluster is unavailable. */
 async function anew(parts: HistoryParts, plan: Plan): Promise<Trail[]> {
   for (;;) {
     try {

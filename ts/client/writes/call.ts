@@ -1,4 +1,4 @@
-// A write from the caller's side: what it becomes when its result is there.
+// The state of one write call, and the decoders that turn a command's result into the call's return value.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call } from '../call.js';
@@ -6,37 +6,42 @@ import type { Codec } from '../codec.js';
 import type { Decision, Entry, Written } from '../key-value.js';
 import type { Deletion } from './deletion.js';
 
-/** Where a write waits: a parcel that was not sent, or a batch that was. */
+/** The queue or batch that currently holds a write. */
 export interface WritePlace {
   withdraw(call: WriteCall): Outcome;
-  /** What is here may still be applied, whatever its callers were told. */
+  /** True if the writes here may still be applied, even if their calls have already been rejected. */
   readonly isInDoubt?: boolean;
-  /** Why it could not be sent, or was refused, last. */
+  /** The most recent error that kept the write from being sent or accepted. */
   readonly lastRefusal: EraftError | undefined;
 }
 
-/** How the result of one kind of write is read. */
+/** Decodes the result of one kind of write. */
 export interface WriteShape {
-  /** A put or delete that wants nothing back: its result is its revision, and there is none in the answer. */
+  /** True for a put or delete that returns only its revision, and so needs no result in the response. */
   readonly blind: boolean;
-  /** Of a call that deletes a range. */
+  /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: Deletion;
-  /** Reads the current result (and failed conditions behind it). @throws EraftError when the command did not do its work */
+  /**
+   * Decodes the current result, and consumes any failed conditions that follow it. @throws EraftError if the command
+   * failed.
+   */
   read(call: WriteCall, result: ResultReader, revision: number): unknown;
 }
 
 export class WriteCall extends Call {
   readonly shape: WriteShape;
-  /** Keys that the result names: of the write, or of its conditions. */
+  /**
+   * The keys for the entries in the result, in the caller's encoding: the written key, or the keys of the conditions.
+   */
   readonly keys: readonly unknown[];
   readonly codec: Codec<unknown, unknown>;
   readonly #resolve: (value: never) => void;
   place: WritePlace | undefined;
-  /** Rises from call to call. */
+  /** A sequence number that gives the order in which writes were called. */
   order = 0;
-  /** It has met a key that stays lent. */
+  /** True if the write was rejected because of a long-held transaction lock. */
   isHeldUp = false;
-  /** Its headers and bytes in the source of its parcel. */
+  /** This field and the next three locate the call's command headers and data within its batch. */
   headersFrom = 0;
   headers = 0;
   dataFrom = 0;
@@ -57,7 +62,7 @@ export class WriteCall extends Call {
     this.keys = keys;
   }
 
-  /** May it still be applied? */
+  /** True if the call is pending, or is settled but belongs to a batch that is still in doubt. */
   get isOpen(): boolean {
     return !this.done || this.place?.isInDoubt === true;
   }
@@ -74,33 +79,33 @@ export class WriteCall extends Call {
   expired(outcome: Outcome | undefined): EraftError {
     const cause = this.place?.lastRefusal;
     if (outcome === 'unknown') {
-      return new EraftError('ERAFT_TIMEOUT', 'no answer in time: the write was sent and may have happened', {
+      return new EraftError('ERAFT_TIMEOUT', 'the write timed out after it was sent, and may have been applied', {
         cause,
       });
     }
     if (cause?.code === 'ERAFT_DISK_FULL' || cause?.code === 'ERAFT_OVERLOADED') {
       return new EraftError(cause.code, cause.message, { cause });
     }
-    // What may have happened is an earlier write: its words would be wrong of this one.
+    // The unknown outcome belongs to an earlier write, so that error's message would be misleading here.
     if (cause?.outcome === 'unknown')
       return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
-    const why = cause?.message ?? 'the cluster has not answered yet';
+    const why = cause?.message ?? 'the cluster has not responded yet';
     return new EraftError('ERAFT_UNAVAILABLE', `the write was not sent: ${why}`, { cause });
   }
 
-  /** After PendingCalls.settle. */
+  /** Resolves the promise. Call it only after `PendingCalls.settle` has returned true. */
   resolve(value: unknown): void {
     this.#resolve(value as never);
   }
 }
 
-/** Moves to the failed conditions of the current result, if any, without reading them. */
+/** Skips the failed conditions that follow the current result, if there are any. */
 export function skipConditions(result: ResultReader): void {
   if (result.commandStatus !== COMMAND_STATUS.conditionFailed) return;
   for (let left = result.conditionCount; left > 0; left--) result.next();
 }
 
-/** The values that a failed transaction should carry do not fit its answer; nothing was changed. */
+/** A transaction's conditions failed, and their current entries did not fit in the response. Nothing was changed. */
 export class EntryLeftOut extends Error {}
 
 export function demandOk(result: ResultReader, what: string): void {
@@ -110,27 +115,27 @@ export function demandOk(result: ResultReader, what: string): void {
   if (status === COMMAND_STATUS.notANumber) {
     throw new EraftError(
       'ERAFT_NOT_A_NUMBER',
-      `${where}: the value is not a whole number between -(2^53 - 1) and 2^53 - 1`,
+      `${where}: the stored value is not an integer between -(2^53 - 1) and 2^53 - 1`,
     );
   }
   if (status === COMMAND_STATUS.overLimit) {
-    const or = what === 'transaction' ? ', or the values of its keys in other shards have more than 32 MiB' : '';
-    throw new EraftError('ERAFT_OUT_OF_RANGE', `${where}: the result would be too large${or}; nothing was changed`);
+    const or = what === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
+    throw new EraftError('ERAFT_OUT_OF_RANGE', `${where}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value, 100,000 keys for a deletion)${or}; nothing was changed`);
   }
   if (status === COMMAND_STATUS.tooMuchWork) {
     throw new EraftError(
       'ERAFT_OVERLOADED',
-      `${what}: others that came with it had so much to do that it was left undone; call again`,
+      `${what} was not applied because other commands used up the cost budget of its log entry; retry the call`,
     );
   }
   skipConditions(result);
   throw new EraftError(
     'ERAFT_OUTCOME_UNKNOWN',
-    `${where}: the answer does not fit the request; the write may have happened`,
+    `${where}: the response does not match the request; the write may have been applied`,
   );
 }
 
-/** What the write did is certain, but not what it should have returned. */
+/** Creates the error for a write that was definitely applied, but whose result is unavailable. */
 export function appliedWithoutResult(revision: number, why: string, cause?: unknown): EraftError {
   const which = revision === 0 ? '' : ` with revision ${revision}`;
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was applied${which}, but ${why}`, { cause });
@@ -139,7 +144,7 @@ export function appliedWithoutResult(revision: number, why: string, cause?: unkn
 function previousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
   if (!result.present) return undefined;
   if (result.leftOut)
-    throw appliedWithoutResult(revision, `its previous value of ${result.valueBytes} bytes did not fit the answer`);
+    throw appliedWithoutResult(revision, `its previous value of ${result.valueBytes} bytes did not fit in the response`);
   return entryOf(call, 0, result);
 }
 
@@ -216,8 +221,8 @@ export const TRANSACT: WriteShape = {
       try {
         if (!leftOut) failed.push({ index, current: result.present ? entryOf(call, index, result) : undefined });
       } catch (cause) {
-        // The other conditions are read all the same: the results of other calls stand behind them.
-        const why = `a condition has failed, and nothing was changed; ${(cause as Error).message}`;
+        // Keep consuming the remaining conditions, because the results of other calls follow them.
+        const why = `a condition failed and nothing was changed, but its entry is unreadable: ${(cause as Error).message}`;
         unreadable ??= new EraftError('ERAFT_BAD_REQUEST', why, { cause });
       }
     }

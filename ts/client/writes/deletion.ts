@@ -1,4 +1,4 @@
-// One call that deletes a range: a deletion in each shard that has a part of it, one after the other.
+// Tracks the progress of one deleteRange call, which runs as one command per shard, one shard at a time.
 import { EraftError } from '../../base/errors.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
@@ -7,13 +7,13 @@ import type { Shard } from '../shards.js';
 
 export class Deletion {
   readonly reverse: boolean;
-  /** What it has not been told to be done. */
+  /** The part of the range whose deletion has not been confirmed yet. */
   rest: Range;
-  /** The part of it that lies behind the shard which has its turn. Writes there that were called later wait for it. */
+  /** The part of `remaining` beyond the current shard. Later writes to it wait for this deletion. */
   beyond: Range = EMPTY_RANGE;
-  /** Keys deleted so far. */
+  /** The number of keys deleted so far. */
   count = 0;
-  /** How many more may be deleted. Infinity: no limit. */
+  /** The number of keys that may still be deleted. Infinity if there is no limit. */
   #left: number;
 
   constructor(range: Range, limit: number, reverse: boolean) {
@@ -22,7 +22,7 @@ export class Deletion {
     this.reverse = reverse;
   }
 
-  /** It is this shard's turn, which has the edge of the rest. */
+  /** Makes `shard` the current shard. It must be the first shard of `remaining`, or the last if `reverse` is set. */
   enter(shard: Shard): void {
     this.beyond = rangeBeyondShard(this.rest, shard, this.reverse);
   }
@@ -40,7 +40,7 @@ export class Deletion {
     };
   }
 
-  /** The shard that had its turn has deleted `count` keys. */
+  /** Records that the current shard has deleted `count` keys. */
   took(count: number): void {
     this.count += count;
     this.#left -= count;
@@ -51,10 +51,13 @@ export class Deletion {
     return this.rest === EMPTY_RANGE;
   }
 
-  /** The error of one shard, and what the others have deleted before. */
+  /**
+   * Adjusts the error from one shard if earlier shards have already deleted keys, so that the call is not reported as
+   * not applied.
+   */
   honest(error: unknown): unknown {
     if (this.count === 0 || !EraftError.is(error)) return error;
-    const text = `the range was deleted in part, ${this.count} keys; call again to delete the rest. The next shard: ${error.message}`;
+    const text = `the range was only partially deleted (${this.count} keys); call again to delete the remainder. The next shard failed: ${error.message}`;
     if (error.code === 'ERAFT_TIMEOUT') return new EraftError(error.code, text, { cause: error.cause });
     return error.outcome === 'not-applied' ? new EraftError('ERAFT_OUTCOME_UNKNOWN', text, { cause: error }) : error;
   }

@@ -1,4 +1,4 @@
-// Where writes come into the queue of a group: checked and encoded before the call returns.
+// Checks the size limits of a write and encodes it into a queue, before the API call returns.
 
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND, type CommandScratch } from '../../proto/command-batch.js';
@@ -17,7 +17,10 @@ export class WriteIntake {
     this.queue = queue;
   }
 
-  /** @throws EraftError: nothing was kept of it then */
+  /**
+   * Encodes a write into the open batch, or into a new one if it does not fit. If this throws an EraftError, the write
+   * was not queued.
+   */
   put(call: WriteCall, commands: readonly Command[]): void {
     const { queue } = this;
     if (commands.length > this.#batchCommandsMax())
@@ -38,11 +41,11 @@ export class WriteIntake {
     return Math.min(LIMITS.batchCommandsMax, this.#channel.limits.batchCommandsMax);
   }
 
-  /** @returns false when it does not fit into this parcel, which is left as it was */
+  /** Appends the commands to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
   #encode(parcel: WriteParcel, call: WriteCall, commands: readonly Command[]): boolean {
     const { scratch } = parcel;
-    if (scratch === undefined) throw new Error('a sealed parcel takes no calls');
-    const isRange = commands[0]?.kind === COMMAND.deleteRange; // never a part of a transaction
+    if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
+    const isRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isRange && parcel.ranges >= LIMITS.batchRangesMax) return false;
     call.headersFrom = scratch.headers;
     call.dataFrom = scratch.dataBytes;
@@ -65,7 +68,7 @@ export class WriteIntake {
     const { kind, key, value } = command;
     const valueMax =
       kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
-    // Before anything is copied: UTF-8 is never shorter than UTF-16 has units.
+    // Reject oversized input before copying it. A string's UTF-8 size is never less than its length.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
     if (value.length > valueMax) throw valueTooLarge(value.length, valueMax);
     scratch.add(kind, command.flags, command.parts, key, value, command.number);

@@ -1,11 +1,20 @@
-// Writes over several shards. Each goes whole to one group, its home, by a pipeline beside that of the group's plain writes: a lane.
+// Routes cross-shard writes, and keeps them ordered with all other writes to the same keys.
 //
-// SAFETY: the writes to a key keep their order, although they take different ways.
-// Claim:   a write is given to a pipeline only when each earlier one with one of its keys is answered, or is in that same pipeline.
-//          That a caller has given up is no answer.
-// Why:     what is in a lane, is set aside or waits is known by its keys. Plain writes are too many for that: a write enters a lane when all earlier
-//          plain ones to its shards are answered. Keys with the same hash count as one, which only adds order.
-// Checked: test/scenarios/shards/transaction-order.test.ts
+// A cross-shard write is sent whole to its coordinator shard. A shard can therefore have these write pipelines:
+//
+// - The *plain* pipeline carries ordinary single-shard writes.
+// - The *cross-shard* pipeline carries the writes that the shard coordinates.
+// - The *blocked* pipeline carries writes that ran into a long-held transaction lock, so that they delay only each
+//   other.
+// - A *detached* pipeline accepts no new writes, and only finishes those that it has.
+//
+// SAFETY: writes to one key are applied in call order, even if they use different pipelines.
+// Claim:   a write enters a pipeline only if every earlier write to one of its keys has received a response or is in
+//          the same pipeline. A timeout or abort does not count as a response.
+// Why:     all writes outside the plain pipelines, including waiting ones, are tracked by key. Plain writes are too
+//          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
+//          received a response. Keys with equal hashes are treated as one key, which only adds ordering.
+// Tested:  test/scenarios/shards/transaction-order.test.ts
 import type { Bytes } from '../../base/bytes.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
@@ -16,17 +25,23 @@ import type { WriteCall } from './call.js';
 import type { LooseWrite } from './parcel.js';
 import type { WritePipeline } from './pipeline.js';
 
-/** After a shard has held up a lane, all writes that need it go to its own lane for so long. There they hold up only each other. */
+/**
+ * After a shard has blocked a cross-shard pipeline, all writes that involve it use it as their coordinator for this
+ * long. They then delay only each other.
+ */
 const APART_MS = 10_000;
 
 const { put, append, increment, transact, touch, redis } = COMMAND;
 const MAY_BE_WIDE: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
 
-/** Where the keys of a write are. */
+/** The key hashes and the shards that a write touches. */
 export interface Footprint {
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
-  /** Where it goes if nothing speaks against it. All clients choose alike, so that writes to the same keys meet and share their loans. */
+  /**
+   * The default coordinator. All clients choose it in the same way, so that writes to the same keys reach one
+   * coordinator and share its transaction locks.
+   */
   readonly home: Shard;
 }
 
@@ -44,7 +59,7 @@ export function footprintOf(map: Shards, commands: readonly Command[]): Footprin
   return { hashes, shards, home: isChosen ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
 }
 
-/** FNV-1a of its bytes, as a small integer. */
+/** Returns the FNV-1a hash of the key's bytes, reduced to 30 bits so that V8 stores it as a small integer. */
 function hashOf(key: Bytes): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < key.length; i++) {
@@ -62,27 +77,31 @@ interface Placed extends Footprint {
 
 export class WriteLanes {
   readonly #lanes: Pipelines<WritePipeline>;
-  /** Lanes for writes whose keys stay lent. There they hold up only each other. */
+  /** The blocked pipelines; see the file header. */
   readonly #sidings: Pipelines<WritePipeline>;
-  /** In order. Those that are done go now and then. */
+  /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
   #placed: Placed[] = [];
   readonly #byKey = new Map<number, Placed[]>();
-  /** Of writes that wait. */
+  /**
+   * The key hashes of writes that wait in the router. The next two fields hold their shards, and the ranges of waiting
+   * deletions.
+   */
   readonly #waitingKeys = new Set<number>();
   readonly #waitingShards = new Map<number, Shard>();
   #waitingRanges: Range[] = [];
-  /** Deletions in pipelines that are set aside. */
+  /** The ranges of the deletions in detached pipelines. */
   readonly #asideRanges = new Map<WriteCall, Range>();
-  /** Until when, by group. */
+  /** For each isolated group, the time at which its isolation ends. See `ISOLATION_MS`. */
   readonly #apart = new Map<number, number>();
 
   constructor(open: (shard: Shard) => WritePipeline) {
-    const openLane = (shard: Shard): WritePipeline => open({ ...shard, neighbour: 0 }); // a home stays one, however it splits
+    // A coordinator stays valid after it splits, so disable the stale-route check.
+    const openLane = (shard: Shard): WritePipeline => open({ ...shard, neighbour: 0 });
     this.#lanes = new Pipelines(openLane);
     this.#sidings = new Pipelines(openLane);
   }
 
-  /** Must plain writes ask here? */
+  /** True if any write is tracked, so that single-shard writes must also go through `chooseRoute`. */
   get isInUse(): boolean {
     return this.#placed.length + this.#asideRanges.size > 0 || this.hasWaiting;
   }
@@ -91,7 +110,12 @@ export class WriteLanes {
     return this.#waitingKeys.size + this.#waitingRanges.length > 0;
   }
 
-  /** The lane that this write has to take. `alone`: a plain pipeline that is set aside from the start. */
+  /**
+   * Chooses how to send a write without reordering it.
+   *
+   * @returns A cross-shard or blocked pipeline; 'plain' for the shard's plain pipeline; 'alone' for a new detached
+   *   pipeline; or 'wait' if earlier writes must finish first.
+   */
   wayOf(
     call: WriteCall,
     commands: readonly Command[],
@@ -115,13 +139,16 @@ export class WriteLanes {
     return shards.length > 1 || this.#follows(hashes, kind) ? lane : 'wait';
   }
 
-  /** Does one of the earlier deletions meet it that are in no plain pipeline? */
+  /** Returns true if `conflicts` holds for the range of a waiting or detached deletion. */
   #isDeleted(meets: (range: Range) => boolean): boolean {
     for (const range of this.#asideRanges.values()) if (meets(range)) return true;
     return this.#waitingRanges.some(meets);
   }
 
-  /** The one that has the earlier writes to these keys. */
+  /**
+   * Returns the pipeline that holds the unfinished earlier writes to these keys, undefined if there are none, or 'wait'
+   * if a new write cannot be queued after them.
+   */
   #laneBefore(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
     let lane: WritePipeline | undefined;
     for (const hash of hashes) {
@@ -134,7 +161,11 @@ export class WriteLanes {
     return lane;
   }
 
-  /** A plain write follows a wide one, but not its likes: they would never find back. An append would copy its whole value there. */
+  /**
+   * Returns true if a single-shard write may join the pipeline of a pending cross-shard write to its key. It may not
+   * follow only other single-shard writes there, or the key would never return to the plain pipeline. Appends are
+   * excluded, because their whole value would be copied to the coordinator.
+   */
   #follows(hashes: readonly number[], kind: number): boolean {
     const isWide = ({ shards, call }: Placed): boolean => shards.length > 1 && !call.done;
     return MAY_BE_WIDE.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isWide));
@@ -155,20 +186,23 @@ export class WriteLanes {
     return placed;
   }
 
-  /** @throws EraftError, TypeError: nothing was kept of it then */
+  /** Adds a write to a cross-shard or blocked pipeline, and tracks it. If this throws, the write was not added. */
   put(lane: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, home }: Footprint): void {
     lane.put(call, withWidth(commands, COMMAND_FLAG.wide));
     this.#note({ hashes, shards, home, call, lane });
   }
 
-  /** Later writes with one of its keys wait until it is answered. */
+  /** Tracks a write in a detached pipeline, so that later writes to its keys wait for its response. */
   noteAside(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
     const { deletion } = call.shape;
     if (deletion === undefined) this.#note({ ...footprint, call, lane: pipeline });
     else this.#asideRanges.set(call, deletion.rest);
   }
 
-  /** False: it is none of the lanes. Their writes are noted already. */
+  /**
+   * Stops routing to a cross-shard or blocked pipeline, whose writes stay tracked. Returns false for any other
+   * pipeline.
+   */
   end(pipeline: WritePipeline): boolean {
     const lanes = [this.#lanes, this.#sidings].find((each) => each.find(pipeline.group) === pipeline);
     lanes?.end(pipeline);
@@ -180,13 +214,16 @@ export class WriteLanes {
     for (const hash of placed.hashes) if (!this.#byKey.get(hash)?.push(placed)) this.#byKey.set(hash, [placed]);
   }
 
-  /** Later writes with one of its keys wait behind it. */
+  /** Tracks a waiting write, so that later writes to its keys wait too. */
   noteWaiting({ hashes, shards }: Footprint): void {
     for (const hash of hashes) this.#waitingKeys.add(hash);
     for (const shard of shards) this.#waitingShards.set(shard.group, shard);
   }
 
-  /** Must a deletion of this part of a shard wait? Of other writes only their shards are known. */
+  /**
+   * Returns true if a deletion of `range` must wait for earlier writes. Only the hashes of their keys are known, so the
+   * check uses their shards.
+   */
   holdsDeletion(part: Range, order: number): boolean {
     const meets = (range: Range): boolean => overlap(range, part);
     return (
@@ -196,19 +233,22 @@ export class WriteLanes {
     );
   }
 
-  /** Later writes to its range wait behind it. */
+  /** Tracks a waiting deletion, so that later writes to its range wait too. */
   noteWaitingDeletion(range: Range): void {
     this.#waitingRanges.push(range);
   }
 
-  /** All that wait are about to ask anew, in order. */
+  /** Forgets all waiting writes. The router calls this before it routes them again, in order. */
   clearWaiting(): void {
     this.#waitingKeys.clear();
     this.#waitingShards.clear();
     this.#waitingRanges = [];
   }
 
-  /** See `PipelineOwner.heldUpBy`. Returns them as they were called. */
+  /**
+   * Stops tracking writes that a pipeline has returned, and isolates `group` unless it is 0 (see
+   * `PipelineOwner.onBlocked`). Returns the writes without their cross-shard flag.
+   */
   takeBack(loose: readonly LooseWrite[], group: number, now: number): LooseWrite[] {
     const calls = new Set(loose.map(({ call }) => call));
     this.#keep(this.#placed.filter(({ call }) => call.isOpen && !calls.has(call)));
@@ -217,7 +257,7 @@ export class WriteLanes {
     return loose.map(({ call, commands }) => ({ call, commands: withWidth(commands, 0) }));
   }
 
-  /** Forgets what is answered, when that is worth it. */
+  /** Removes finished writes. The index is rebuilt only when about half of the tracked writes are settled. */
   sweep(): void {
     for (const call of this.#asideRanges.keys()) if (!call.isOpen) this.#asideRanges.delete(call);
     if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => call.isOpen));

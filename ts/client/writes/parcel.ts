@@ -1,4 +1,5 @@
-// Writes on their way to becoming a batch, and the queue of a group, in which they wait while the window is full or nobody listens.
+// Batches of writes that have not been sent yet, and the per-group queue in which they wait while the send window is
+// full or the transport is down.
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   BATCH_BYTES_EMPTY,
@@ -14,13 +15,13 @@ import { frameBody } from '../../proto/frame.js';
 import { Spares } from '../../proto/scratch.js';
 import type { WriteCall, WritePlace } from './call.js';
 
-/** Where the headers and bytes of a parcel's calls are. */
+/** A buffer that holds the encoded command headers and data of a batch. */
 interface CommandSource {
   copyHeaders(target: Uint8Array, at: number, from: number, to: number): number;
   copyData(target: Uint8Array, at: number, from: number, to: number): number;
 }
 
-/** The commands of a frame that was built before. */
+/** Reads the commands from an already built frame. */
 class FrameSource implements CommandSource {
   readonly frame: Buffer;
   readonly #dataAt: number;
@@ -45,30 +46,33 @@ class FrameSource implements CommandSource {
   }
 }
 
-/** A write apart from any batch, with what it asks for. */
+/** A write that was taken out of its batch in order to be routed again. */
 export interface LooseWrite {
   readonly call: WriteCall;
   readonly commands: readonly DecodedCommand[];
 }
 
-/** @param calls - those that `frame` was sealed with */
+/** Decodes a frame back into individual writes. `calls` must be the calls with which the frame was sealed. */
 export function looseWrites(frame: Buffer, calls: readonly WriteCall[]): LooseWrite[] {
   const commands = decodeCommands(frameBody(frame));
   return calls.map((call) => ({ call, commands: commands.slice(call.headersFrom, call.headersFrom + call.headers) }));
 }
 
-/** The calls of one future batch. Its commands stand in a scratch while it is open, in a frame once it was sealed. */
+/**
+ * The calls and encoded commands of one batch, independent of any session. The commands are in a scratch buffer while
+ * the batch is open, and in a frame once it is sealed.
+ */
 export class WriteParcel implements WritePlace {
   readonly #queue: WriteQueue;
-  /** Parcels keep the order in which they were opened, also when one comes back. */
+  /** The batch's position in the queue. A requeued batch returns to this position. */
   readonly order: number;
   calls: WriteCall[] = [];
-  /** Commands among them that delete a range. */
+  /** The number of deleteRange commands in the batch. */
   ranges = 0;
-  /** Undefined once sealed: nothing can be added then. */
+  /** Undefined once the batch is sealed and accepts no more calls. */
   scratch: CommandScratch | undefined;
   #frame: FrameSource | undefined;
-  /** The frame holds these calls and nothing else. */
+  /** True if the frame contains exactly the commands of `calls`. */
   #whole = false;
 
   constructor(queue: WriteQueue, order: number, scratch: CommandScratch | undefined) {
@@ -81,20 +85,21 @@ export class WriteParcel implements WritePlace {
     return this.#queue.lastRefusal();
   }
 
-  /** In the queue: no copy of it was ever proposed. */
+  /** Withdrawing a queued write is safe, because no copy of it can be applied. */
   withdraw(call: WriteCall): Outcome {
     this.#queue.forget(call);
     return 'not-applied';
   }
 
   /**
-   * The frame of the calls that still want it, session and header to be stamped; undefined when none does.
+   * Builds the frame for the calls that are still pending, or returns undefined if there are none. The caller fills in
+   * the session and the frame header.
    *
-   * A parcel that comes back whole keeps its frame.
+   * A requeued batch reuses its frame if all of its calls are still pending.
    */
   seal(): Buffer | undefined {
     const source: CommandSource | undefined = this.scratch ?? this.#frame;
-    if (source === undefined) throw new Error('a parcel without commands was sealed');
+    if (source === undefined) throw new Error('cannot seal a batch without commands');
     let headers = 0;
     let dataBytes = 0;
     let live = 0;
@@ -134,13 +139,13 @@ export class WriteParcel implements WritePlace {
     this.calls = live;
   }
 
-  /** The calls that still want an answer, each by itself. What they ask for stays in the memory of this parcel. */
+  /** Returns the pending calls as individual writes. Their commands still point into this batch's frame. */
   dissolve(): LooseWrite[] {
     const frame = this.seal();
     return frame === undefined ? [] : looseWrites(frame, this.calls);
   }
 
-  /** A parcel of one call of this sealed one. */
+  /** Returns a new batch with just one call of this sealed batch. */
   alone(call: WriteCall): WriteParcel {
     const parcel = new WriteParcel(this.#queue, this.order, undefined);
     parcel.#frame = this.#frame;
@@ -149,10 +154,13 @@ export class WriteParcel implements WritePlace {
   }
 }
 
-/** What waits to be sent, to whatever group, and memory to gather it in. Bounded by the router, which asks before it adds. */
+/**
+ * The size of the unsent writes of all groups, and a pool of encoding buffers. The router checks its limits against
+ * this before it accepts a write.
+ */
 export class Backlog {
   calls = 0;
-  /** What they will take in a frame. */
+  /** The encoded size of the writes. */
   bytes = 0;
   readonly spares = new Spares(() => new CommandScratch());
 
@@ -167,13 +175,13 @@ export class Backlog {
   }
 }
 
-/** Parcels in order, the last one open. */
+/** A FIFO queue of unsent batches. New calls are added to the last batch. */
 export class WriteQueue {
   readonly #parcels: WriteParcel[] = [];
   readonly #backlog: Backlog;
   #order = 0;
   #calls = 0;
-  /** Why nothing could be sent lately. */
+  /** Returns the most recent error that prevented sending. */
   readonly lastRefusal: () => EraftError | undefined;
 
   constructor(backlog: Backlog, lastRefusal: () => EraftError | undefined) {
@@ -185,20 +193,20 @@ export class WriteQueue {
     return this.#parcels;
   }
 
-  /** The parcel that takes calls now. */
+  /** Returns the batch that accepts new calls, and starts one if necessary. */
   open(): WriteParcel {
     const last = this.#parcels.at(-1);
     return last?.scratch === undefined ? this.openNew() : last;
   }
 
-  /** Closes the open parcel: what comes now is another batch. */
+  /** Starts a new batch, which receives all following calls. */
   openNew(): WriteParcel {
     const parcel = new WriteParcel(this, this.#order++, this.#backlog.spares.take());
     this.#parcels.push(parcel);
     return parcel;
   }
 
-  /** Counts a call whose commands were put into `parcel`. */
+  /** Registers a call whose commands were encoded into `batch`. */
   enter(parcel: WriteParcel, call: WriteCall): void {
     parcel.calls.push(call);
     this.#count(parcel, call);
@@ -215,12 +223,12 @@ export class WriteQueue {
     this.#backlog.leave(call);
   }
 
-  /** Whether the next parcel deletes ranges. */
+  /** True if the next batch contains a deleteRange command. */
   get beginsWithRanges(): boolean {
     return (this.#parcels[0]?.ranges ?? 0) > 0;
   }
 
-  /** Takes the first parcel that somebody still wants, sealed. */
+  /** Removes and seals the first batch that still has a pending call. */
   take(): { parcel: WriteParcel; frame: Buffer } | undefined {
     for (let parcel = this.#parcels.shift(); parcel !== undefined; parcel = this.#parcels.shift()) {
       const frame = parcel.seal();
@@ -239,14 +247,17 @@ export class WriteQueue {
     this.#backlog.spares.giveBack(scratch);
   }
 
-  /** Takes everything out that somebody still wants. */
+  /** Empties the queue, and returns its pending calls as individual writes. */
   dissolve(): LooseWrite[] {
     const loose: LooseWrite[] = [];
     for (let taken = this.take(); taken !== undefined; taken = this.take()) loose.push(...taken.parcel.dissolve());
     return loose;
   }
 
-  /** Brings back a parcel that was taken, to its old place. No copy of it may ever be applied. */
+  /**
+   * Returns a dequeued batch to its original position. The caller must be sure that no copy that was sent can ever be
+   * applied.
+   */
   putBack(parcel: WriteParcel): void {
     let at = this.#parcels.length;
     while (at > 0 && (this.#parcels[at - 1]?.order ?? 0) > parcel.order) at--;
@@ -254,13 +265,13 @@ export class WriteQueue {
     for (const call of parcel.calls) if (!call.done) this.#count(parcel, call);
   }
 
-  /** Nobody waits for anything in here. */
+  /** True if the queue holds no pending calls. */
   get isEmpty(): boolean {
     return this.#calls === 0;
   }
 }
 
-/** The least `order` of a call in them that is open; Infinity: none. */
+/** Returns the lowest `order` among the calls that may still be applied, or Infinity if there are none. */
 export function firstOrderOf(parcels: readonly WriteParcel[]): number {
   let first = Number.POSITIVE_INFINITY;
   for (const { calls } of parcels) for (const { isOpen, order } of calls) if (isOpen && order < first) first = order;
@@ -271,7 +282,7 @@ function weight(call: WriteCall): number {
   return call.headers * COMMAND_HEADER_BYTES + call.dataBytes;
 }
 
-/** Size of the batch that holds one call alone. */
+/** Returns the size of a batch that contains only this call. */
 export function batchBytesAlone(call: WriteCall): number {
   return BATCH_BYTES_EMPTY + weight(call);
 }

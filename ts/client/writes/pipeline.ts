@@ -1,16 +1,24 @@
-// From the writes of a turn to batches of a session in one group, and back to their callers.
+// Batches the writes for one Raft group, sends them within a session, retries them and distributes the results.
 //
-// SAFETY: a write is applied at most once, and its caller hears nothing that is not so.
-// Claim:   `not-applied` is told only when no copy can be applied, now or later; a result only when it was applied once.
-// Why:     every copy of a batch has the same bytes, session and sequence, and a log applies a sequence once. A batch gets
-//          other bytes or another place (WriteParcel.seal, #leaveSession) only while each copy was refused for certain, or
-//          when an earlier batch of its session is certainly in no log and never will be: what follows a gap is never applied.
-//          A group whose keys have left answers *not here*, and never gets them back: then no copy is applied any more either.
-// Order:   a new session is used when nobody waits any more for what the one before it still has on its way.
-// Liveness: a batch in doubt is sent again until it is answered, long after its callers were told `unknown`: those behind it
-//          in the session need it. The other way, a new session at each time-out, would leave every write behind it in doubt.
-// Rests:   `not-applied` from a replica is a promise about the copy that it answers (docs/protocol.md, "Errors").
-// Checked: test/client/exactly-once.test.ts, against a model of the log with lost, doubled and late copies.
+// A *copy* is one transmission of a batch. A batch is *in doubt* if a copy may have reached the log without a response
+// arriving. A session is *retired* when it receives no new batches.
+//
+// SAFETY: a write is applied at most once, and the outcome that its caller receives is true.
+// Claim:   `not-applied` is reported only if no copy can be applied, now or later. A result is reported only if the
+//          write was applied exactly once.
+// Why:     all copies of a batch have the same bytes, session and sequence number, and the log applies a sequence
+//          number once. A batch is re-encoded or moved to another session (QueuedBatch.seal, #requeueFrom) in only two
+//          cases: every copy was definitely rejected; or an earlier batch of its session will never be in the log, and
+//          nothing after a gap is applied. A group that has lost keys in a split responds with ERAFT_WRONG_SHARD and
+//          never regains them, so no copy can be applied after that response either.
+// Assumes: a node's `not-applied` response is final for the copy that it answers (docs/protocol.md, "Errors").
+// Tested:  test/client/exactly-once.test.ts, against a model of the log with lost, duplicated and delayed copies.
+//
+// Ordering: a new session is used only when no caller is waiting for a batch of a retired session.
+//
+// Liveness: a batch in doubt is resent until it gets a response, even after its callers have received `unknown`,
+// because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
+// those later writes in doubt.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { stampSession } from '../../proto/command-batch.js';
@@ -31,25 +39,34 @@ import { SendWindow } from './send-window.js';
 import { type BatchOwner, WriteBatch, WriteSession, WriteSessions, writesOf } from './session.js';
 import { blame, settleApplied, settleForgotten } from './settle.js';
 
-/** Who knows the other groups: the router. */
+/** The pipeline's interface to the router. */
 export interface PipelineOwner {
   readonly backlog: Backlog;
   readonly traffic: Traffic;
-  /** A group of which it was thought that it has all of `shard` has refused a key. Nothing of `loose` was applied there, or will be. */
+  /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
   notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void;
-  /** The keys of `group` cannot be had for wide writes; 0: those of single calls. Nothing of `loose` was applied, or will be. */
+  /**
+   * Returns writes to the router because a transaction lock blocks them. None of them was or will be applied.
+   *
+   * @param group - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
+   */
   heldUpBy(group: number, loose: readonly LooseWrite[]): void;
-  /** It has a batch in doubt that a lent key holds up, perhaps for long. `open`: all that may still be applied in it. */
+  /**
+   * Asks the router to detach a pipeline, because a transaction lock blocks one of its batches in doubt, possibly for a
+   * long time.
+   *
+   * @param unfinished - All writes in the pipeline's sessions that may still be applied.
+   */
   setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void;
-  /** A deletion has done its part here, and there are more. */
+  /** Returns a deleteRange call that has finished in this shard and must continue in the next. */
   goOn(deletion: WriteCall): void;
 }
 
 export class WritePipeline implements BatchOwner {
-  /** The range by which calls were sorted to this group. */
+  /** The shard descriptor with which calls are routed to this pipeline. */
   shard: Shard;
   readonly silence = new Silence();
-  /** It gets no further writes: those with one of its keys wait, the others go by another pipeline. */
+  /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
   isAside = false;
   readonly #parts: PipelineParts;
   readonly #owner: PipelineOwner;
@@ -57,11 +74,14 @@ export class WritePipeline implements BatchOwner {
   readonly #intake: WriteIntake;
   readonly #backoff: Backoff;
   readonly #window = new SendWindow();
-  /** Copies on the link, batches that left their session included. */
+  /** Counts the copies in flight, including those of batches that have left their session. */
   readonly #lane: Lane;
   readonly #sessions = new WriteSessions();
   #registering = false;
-  /** Some of the queue was called when an earlier batch, now of a retired session, was still to go first. */
+  /**
+   * True if queued writes could overtake a batch of a retired session, and so must be routed again before they are
+   * sent.
+   */
   #mayOvertake = false;
   #lastRefusal: EraftError | undefined;
 
@@ -79,32 +99,35 @@ export class WritePipeline implements BatchOwner {
     return this.shard.group;
   }
 
-  /** Nobody waits for anything that it was given. */
+  /** True if no caller is waiting for a write in this pipeline. */
   get isIdle(): boolean {
     return this.#queue.isEmpty && !this.#sessions.isAwaited;
   }
 
-  /** The first call that may still be applied, by `WriteCall.order`; Infinity: none. */
+  /** The lowest `WriteCall.order` among the writes that may still be applied, or Infinity if there are none. */
   get firstOpen(): number {
     return firstOrderOf([...this.#sessions.batches.map(({ parcel }) => parcel), ...this.#queue.parcels]);
   }
 
-  /** Nor does it still find out what became of a batch whose callers gave up. */
+  /** True if nothing is queued or in flight, including batches in doubt whose callers have stopped waiting. */
   get isQuiet(): boolean {
     return this.#queue.isEmpty && !this.#registering && this.#sessions.isEmpty;
   }
 
-  /** Why writes could not be sent lately. */
+  /** The most recent error that prevented sending. */
   get lastRefusal(): EraftError | undefined {
     return this.#parts.channel.isUp ? this.#lastRefusal : (this.#parts.channel.lastReason ?? this.#lastRefusal);
   }
 
-  /** Takes a write. @throws EraftError, TypeError: nothing was kept of it then */
+  /** Adds a write to the queue. If this throws, the write was not added. */
   put(call: WriteCall, commands: readonly Command[]): void {
     this.#intake.put(call, commands);
   }
 
-  /** The end of a turn, or of a wait: sends what may be sent. */
+  /**
+   * Resends unanswered batches, then sends new ones as far as the limits allow. Called at the end of a turn and after a
+   * backoff.
+   */
   flush(): void {
     const { channel } = this.#parts;
     if (!channel.isUp || this.#backoff.waiting) return;
@@ -119,7 +142,8 @@ export class WritePipeline implements BatchOwner {
         return;
       }
       if (mustWait || this.#sessions.current.span > LIMITS.sessionWindow) return;
-      // A log record takes few ranges. So they go one batch after the other, and what was called behind them waits its turn.
+      // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
+      // behind it.
       if (this.#queue.beginsWithRanges && this.#sessions.current.batches.some(({ parcel }) => parcel.ranges > 0))
         return;
       const taken = this.#queue.take();
@@ -128,7 +152,10 @@ export class WritePipeline implements BatchOwner {
     }
   }
 
-  /** The callers of what is left in retired sessions have given up, which is no answer: the router knows who must wait on. */
+  /**
+   * Returns the queued writes to the router. Batches of retired sessions may still be applied although their callers
+   * have stopped waiting, and only the router can hold back later writes to the same keys.
+   */
   #sortAnew(): void {
     this.#mayOvertake = false;
     if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.heldUpBy(0, this.#queue.dissolve());
@@ -162,12 +189,13 @@ export class WritePipeline implements BatchOwner {
     this.#lane.enter(batch.frame.length);
     const { deadline } = batch;
     const patienceMs = deadline === 0 ? this.#parts.timeoutMs : deadline - turn.now();
-    // Only the log knows what became of a batch in doubt: no node is to refuse it on its way there.
+    // Only the log can decide the outcome of a batch in doubt, so disable the stale-route check that could reject it
+    // earlier.
     const neighbour = batch.maybeProposed ? 0 : batch.shard.neighbour;
     channel.send(batch.frame, FRAME.write, this.group, patienceMs, batch, neighbour);
   }
 
-  // Answers. Each may be about a batch that left its session.
+  // Responses. Any of them may be for a batch that has already left its session.
 
   onBatchAnswer(batch: WriteBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
@@ -179,7 +207,7 @@ export class WritePipeline implements BatchOwner {
     const tells =
       result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.forgotten && result.firstRevision > 0);
     if (tells && result.count !== commands)
-      throw malformed(`results of ${result.count} commands, ${commands} were sent`);
+      throw malformed(`${result.count} results for a batch of ${commands} commands`);
     batch.outstanding = false;
     this.#returned(batch);
     this.#parts.turn.touch();
@@ -212,8 +240,9 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * The shard has split, and no copy of the batch is applied any more: its keys have left, or each copy was refused. Nor is what is
-   * behind it: that meets the gap. What is before it is sent until it is answered.
+   * Handles a batch that was rejected because its shard has split. No copy of it can be applied any more: its keys have
+   * moved, or every copy was rejected. Later batches cannot be applied either, because they follow a gap. Earlier
+   * batches are resent until they get a response.
    */
   #onNotHere(batch: WriteBatch): void {
     this.#owner.notHere(this, batch.shard, this.#dissolveFrom(batch));
@@ -239,12 +268,14 @@ export class WritePipeline implements BatchOwner {
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
       this.#window.tooMuch(batch.sentAt, this.#parts.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
-    const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN'; // no copy gets to the log any more
+    // No retry can reach the log to learn the outcome.
+    const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
     if (batch.session.dead || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isAboutReplica(error)) this.#refuse(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onHeldUp(batch, error.shard);
     else this.#pause(error);
-    // Nobody wants it, and others may wait for it as long as some shard is away.
+    // Drop a blocked batch that has no waiting callers. Otherwise it could delay later batches for as long as a shard
+    // is unavailable.
     const isStuck = error.code === 'ERAFT_KEY_LENT' || error.code === 'ERAFT_UNAVAILABLE';
     if (isStuck && !batch.left && batch.certainlyNotProposed && !batch.isAwaited) {
       this.#leaveSession(batch);
@@ -253,19 +284,19 @@ export class WritePipeline implements BatchOwner {
   }
 
   #onKeyLent(batch: WriteBatch, result: ResultReader): void {
-    batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'a transaction over several shards holds some of the keys'));
+    batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'some of the keys are locked by a cross-shard transaction'));
     if (batch.left) return;
     if (batch.certainlyNotProposed) {
       if (blame(batch, result)) this.#onHeldUp(batch, 0);
     } else if (!this.isAside) this.#owner.setAside(this, this.#sessions.batches.flatMap(writesOf));
   }
 
-  /** What it has not sent yet. */
+  /** Removes and returns the writes that have not been sent yet. */
   takeQueued(): LooseWrite[] {
     return this.#queue.dissolve();
   }
 
-  /** Later writes are not to wait behind it for keys that they may not need. */
+  /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
   #onHeldUp(batch: WriteBatch, group: number): void {
     this.#retire(batch.session);
     this.#pause(undefined);
@@ -281,7 +312,10 @@ export class WritePipeline implements BatchOwner {
     this.#lane.leave(batch.frame.length);
   }
 
-  /** What is behind waits for what is before: the latter is on its way again, or will be at the end of the turn. */
+  /**
+   * Handles a batch that arrived before an earlier one of its session. The earlier batch is already being resent, or
+   * will be at the end of the turn.
+   */
   #onGap(batch: WriteBatch): void {
     batch.gap = true;
     if (batch.session.dead) this.#onSessionUnknown(batch);
@@ -290,7 +324,7 @@ export class WritePipeline implements BatchOwner {
     else this.#parts.turn.touch();
   }
 
-  /** The request itself is wrong for this cluster: its callers hear it, and the hole that it leaves ends the session. */
+  /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
   #refuse(batch: WriteBatch, error: EraftError): void {
     for (const call of batch.parcel.calls) this.#parts.pending.reject(call, error);
     this.#leaveSession(batch);
@@ -298,8 +332,8 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * The cluster has forgotten the session. A batch all of whose copies were answered, by this or by a refusal, was not
-   * applied, nor can anything behind it; one with a copy in doubt stays in doubt.
+   * Handles a session that the cluster has evicted. A batch whose copies were all rejected was not applied, and neither
+   * was any later batch, so these are requeued. The calls of a batch in doubt fail with ERAFT_SESSION_EXPIRED.
    */
   #onSessionUnknown(batch: WriteBatch): void {
     const { session } = batch;
@@ -309,10 +343,10 @@ export class WritePipeline implements BatchOwner {
     if (certain !== undefined) this.#leaveSession(certain);
     const expired = new EraftError(
       'ERAFT_SESSION_EXPIRED',
-      'the cluster no longer knows whether this write was applied: it may have happened',
+      'the session has expired, so the outcome of the write is unknown; it may have been applied',
     );
     for (const other of [...session.batches]) {
-      if (other.outstanding) continue; // its own answer comes
+      if (other.outstanding) continue; // Its own response will decide it.
       this.#sessions.forget(other);
       for (const call of other.parcel.calls) this.#parts.pending.reject(call, expired);
     }
@@ -320,8 +354,8 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * `from` was never proposed, and will not be: it and everything behind it go to another session. Copies of those behind
-   * that are still on their way meet the gap that it leaves.
+   * Requeues `from` and all later batches for a new session. `from` must be certain never to be applied. Copies of
+   * later batches that are still in flight are harmless, because they follow the gap that it leaves.
    */
   #leaveSession(from: WriteBatch): void {
     const { session } = from;
@@ -345,7 +379,7 @@ export class WritePipeline implements BatchOwner {
     this.#backoff.wait(() => this.flush());
   }
 
-  // Registration.
+  // Session registration.
 
   #register(): void {
     if (this.#registering) return;
@@ -366,9 +400,9 @@ export class WritePipeline implements BatchOwner {
     });
   }
 
-  // The link.
+  // Transport events.
 
-  /** No wait is needed any more. */
+  /** Cancels the retry delay after a reconnect. */
   onUp(): void {
     this.#backoff.reset();
   }

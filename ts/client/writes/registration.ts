@@ -1,4 +1,4 @@
-// Opens a session in one group.
+// Registers a write session with one Raft group.
 import { EraftError } from '../../base/errors.js';
 import { drawSecret, registerFrame } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
@@ -11,7 +11,9 @@ import { WriteSession } from './session.js';
 
 const PATIENCE_MS_MIN = 1_000;
 
-/** A session that was registered in spite of an error is never used, and forgotten in time. */
+/**
+ * The result of a registration. If a session was created despite an error, it is never used and is eventually evicted.
+ */
 export type Registered = WriteSession | EraftError | 'not-here' | 'lost';
 
 export function register(parts: PipelineParts, shard: Shard, then: (outcome: Registered) => void): void {
@@ -22,7 +24,7 @@ export function register(parts: PipelineParts, shard: Shard, then: (outcome: Reg
     onAnswer(body) {
       const { status, firstRevision } = new ResultReader(body);
       if (status === BATCH_STATUS.notHere) then('not-here');
-      else if (status !== BATCH_STATUS.applied || firstRevision === 0) throw malformed('a session without an id');
+      else if (status !== BATCH_STATUS.applied || firstRevision === 0) throw malformed('registration response without a session id');
       else then(new WriteSession(firstRevision, secret));
     },
     onRefused(error) {
@@ -31,13 +33,14 @@ export function register(parts: PipelineParts, shard: Shard, then: (outcome: Reg
     },
     onLost: () => then('lost'),
   };
-  // Refused before the first call gives up, which then tells why; not so early that sessions are opened in vain.
+  // Time out before the earliest call does, so that its error can name the cause. The minimum avoids registering
+  // sessions that are abandoned at once.
   const patienceMs = Math.min(timeoutMs, Math.max(PATIENCE_MS_MIN, pending.firstDeadline - turn.now()));
   channel.send(registerFrame(secret), FRAME.write, shard.group, patienceMs, answer, shard.neighbour);
 }
 
-/** For the writes that wait for the session: they were not sent, whatever has become of that. */
+/** Converts a registration timeout into a `not-applied` error: the writes that wait for the session were never sent. */
 function unconfirmed({ group }: Shard, cause: EraftError): EraftError {
-  const why = `shard ${group} confirms nothing, and may have lost its majority. eraft status says which nodes are away`;
+  const why = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
   return new EraftError('ERAFT_UNAVAILABLE', why, { cause });
 }

@@ -1,12 +1,16 @@
-// Brings each write to the group that has its keys.
+// Routes each write to the Raft group that has its keys. Cross-shard writes and the kinds of pipelines are described in
+// lanes.ts.
 //
-// SAFETY: the writes to a key are applied in the order of their calls, each at most once, however often its shard splits meanwhile.
-// Claim:   of two writes to one key, the later one is given to a group when the earlier one is behind it in the same pipeline, or answered.
-// Why:     a range has one pipeline at a time. When the map gives a part of it to others, or its group has refused a key, every
-//          later write to the whole of the old range waits until all that was sent there is answered. What came back, as certainly never
-//          applied, goes before them. A deletion that goes from shard to shard holds back later writes to those that it has not reached.
-// Rests:   shards only split; *not here* is final, and told only of what has taken no place in its session (docs/protocol.md, "Shards").
-// Checked: test/client/shards-random.test.ts, against groups that split at any moment.
+// SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
+// Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
+//          received a response.
+// Why:     a range has one plain pipeline at a time. When a new shard map splits the range, or its group reports a
+//          stale route, the pipeline drains: later writes to the whole old range wait until everything sent through it
+//          has received a response. Writes that it returns as definitely not applied are routed first. Likewise, a
+//          deleteRange that spans shards holds back later writes to the shards that it has not reached.
+// Assumes: shards only split. ERAFT_WRONG_SHARD is final, and is returned only for a batch that did not consume its
+//          sequence number (docs/protocol.md, "Shards").
+// Tested:  test/client/shards-random.test.ts, against groups that split at random times.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ChannelUser } from '../channel.js';
@@ -24,9 +28,9 @@ import { type PipelineOwner, WritePipeline } from './pipeline.js';
 import { WaitingWrites } from './waiting.js';
 
 export interface WriteLimits {
-  /** Calls that wait to be sent; more are refused with ERAFT_OVERLOADED. */
+  /** The maximum number of unsent writes. Further writes are rejected with ERAFT_OVERLOADED. */
   readonly queueCommandsMax: number;
-  /** Their bytes, likewise. */
+  /** The maximum total size of the unsent writes. */
   readonly queueBytesMax: number;
 }
 
@@ -38,14 +42,14 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   readonly #limits: WriteLimits;
   readonly #pipelines: Pipelines<WritePipeline>;
   readonly #lanes: WriteLanes;
-  /** `firstOpen` of those pipelines that were asked in this turn, by group. */
+  /** Caches `earliestUnfinishedOrder` of the plain pipelines for the current turn, by group. */
   readonly #firstPlain = new Map<number, number>();
   readonly #waiting: WaitingWrites;
-  /** Their range is no longer what it was: later writes to it wait. */
+  /** The pipelines whose shard has split. Later writes to their old range wait until they have drained. */
   readonly #changing = new Set<WritePipeline>();
-  /** Deletions that have more than one shard before them. */
+  /** The deleteRange calls that still have to visit further shards. */
   readonly #deletions = new Map<WriteCall, Deletion>();
-  /** Something that waits may go on. */
+  /** True if a waiting write may have become routable. */
   #mayGoOn = false;
   #order = 0;
   readonly #canSend = (): boolean => this.#parts.channel.isUp && !this.traffic.isFull;
@@ -63,7 +67,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     shards.listen(() => this.#onMap());
   }
 
-  /** Takes a write. @throws EraftError, TypeError: nothing was kept of it then */
+  /** Accepts a write. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
     const { calls, bytes } = this.backlog;
     if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#overloaded();
@@ -71,7 +75,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     const { only } = this.#shards;
     const isPlain = call.shape.deletion === undefined && !this.#holdsBack();
     if (only !== undefined && isPlain)
-      this.#pipelines.of(only).put(call, commands); // nothing is to be looked for
+      this.#pipelines.of(only).put(call, commands); // Fast path: no routing is needed.
     else if (!this.#place(call, commands, this.#isCrowded())) {
       this.#waiting.take(call, commands);
       this.#shards.ask();
@@ -80,7 +84,9 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     this.#parts.turn.touch();
   }
 
-  /** Gives a write to the group of its keys. @returns false when it has to wait. @throws EraftError */
+  /**
+   * Adds a write to the right pipeline. Returns false if it has to wait. @throws EraftError if the pipeline rejects it.
+   */
   #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
     const { deletion } = call.shape;
     if (deletion !== undefined) return this.#placeDeletion(call, deletion, isCrowded);
@@ -116,7 +122,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     return isPlaced;
   }
 
-  /** It may be wide, or have to follow a write that is. */
+  /** Routes a write that may span shards, or that may have to be ordered after a cross-shard write. */
   #placeByKeys(call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
     const [footprint, now] = [footprintOf(this.#shards, commands), this.#parts.turn.now()];
     const way = this.#lanes.wayOf(call, commands, footprint, now);
@@ -133,7 +139,10 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     return true;
   }
 
-  /** It has met a key that stays lent, and can take no lane. */
+  /**
+   * Gives a write its own detached pipeline. Used for a write that a transaction lock blocks and that cannot use a
+   * blocked pipeline, such as a deleteRange.
+   */
   #placeAlone(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
     const pipeline = this.#pipelines.besides(footprint.home);
     pipeline.isAside = true;
@@ -156,19 +165,22 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     );
   }
 
-  /** False, but for moments: every write pays for the question. */
+  /**
+   * Returns true if a draining pipeline or a multi-shard deletion may hold back writes. This is rare, and the check is
+   * cheap because every write runs it.
+   */
   #holdsBack(): boolean {
     return this.#changing.size > 0 || this.#deletions.size > 0;
   }
 
-  /** Whether a write to this shard has to wait for what was called before. */
+  /** Returns true if a write to this shard must wait for a draining pipeline or an earlier deletion. */
   #isHeld(shard: Shard, order: number): boolean {
     for (const pipeline of this.#changing) if (overlap(pipeline.shard, shard)) return true;
     for (const [before, { beyond }] of this.#deletions) if (before.order < order && overlap(beyond, shard)) return true;
     return false;
   }
 
-  /** The end of a turn: sends what may be sent. */
+  /** Sends the queued writes. Called at the end of a turn. */
   flush(): void {
     if (this.#firstPlain.size > 0) this.#firstPlain.clear();
     this.#lanes.sweep();
@@ -178,10 +190,14 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     this.#pipelines.flush(this.#canSend);
   }
 
-  /** Gives those that wait to their groups, as far as nothing holds them back any more. */
+  /**
+   * Lifts the barriers of drained pipelines and finished deletions, then tries to route the waiting writes in call
+   * order.
+   */
   #sort(): void {
     for (const pipeline of this.#changing) {
-      const isOver = pipeline.isIdle || pipeline.isAside; // the lanes know the keys of that one
+      // The writes of a detached pipeline are tracked by key instead.
+      const isOver = pipeline.isIdle || pipeline.isAside;
       if (!isOver || this.#shards.isDoubted(pipeline.shard)) continue;
       this.#changing.delete(pipeline);
       this.#renew(pipeline);
@@ -205,7 +221,10 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     });
   }
 
-  /** Its group has less than before, or nothing at all. */
+  /**
+   * Updates a drained pipeline to its group's smaller range, or removes it if another group now has the start of the
+   * range.
+   */
   #renew(pipeline: WritePipeline): void {
     const shard = this.#shards.of(pipeline.shard.first);
     if (shard.group === pipeline.group) pipeline.shard = shard;
@@ -216,7 +235,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
     for (const pipeline of this.#pipelines.inUse())
       if (!this.#shards.isCurrent(pipeline.shard)) this.#changing.add(pipeline);
     this.#mayGoOn = true;
-    this.#sort(); // now: a new call must not come before those that wait
+    this.#sort(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
     this.#parts.turn.touch();
   }
 
@@ -231,14 +250,14 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
   heldUpBy(group: number, loose: readonly LooseWrite[]): void {
     this.#takeBack(loose, group);
     this.#mayGoOn = true;
-    this.#sort(); // now: a new call must not come before them
-    this.#shards.askOnce(); // it may be of a split that this client has not heard of
+    this.#sort(); // Reroute immediately, so that a new call cannot overtake the returned writes.
+    this.#shards.askOnce(); // The cause may be a split that this client has not seen yet.
     this.#parts.turn.touch();
   }
 
   setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void {
     if (this.#shards.only !== undefined) {
-      this.#shards.askOnce(); // there are others, or no key would be lent
+      this.#shards.askOnce(); // A transaction lock implies several shards, so the map is out of date.
       return;
     }
     pipeline.isAside = true;
@@ -276,7 +295,7 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
 
   #overloaded(): EraftError {
     const { calls, bytes } = this.backlog;
-    const text = `too many writes are waiting to be sent: ${calls}, with ${bytes} bytes. Call again later`;
+    const text = `the client's write queue is full with ${calls} writes and ${bytes} bytes (see queueCommandsMax and queueBytesMax). Retry later`;
     return new EraftError('ERAFT_OVERLOADED', text, { bytes, bytesMax: this.#limits.queueBytesMax });
   }
 }

@@ -1,26 +1,30 @@
-// How many bytes of writes a client has on their way.
+// Congestion control for the writes of one pipeline.
 import { KiB, MiB } from '../../base/limits.js';
 
-/** Unanswered bytes, give or take a frame: far below what a replica takes from one connection (64 MiB). */
+/**
+ * The maximum bytes in flight, which one frame may exceed. It is well below a node's limit of 64 MiB per connection.
+ */
 export const INFLIGHT_BYTES_MAX = 16 * MiB;
 const INFLIGHT_BYTES_MIN = 64 * KiB;
 const INFLIGHT_BYTES_FIRST = 2 * MiB;
 
-/** An answer that takes longer says that the cluster has more than it can do at once. */
+/** A response that takes longer than this indicates congestion. */
 const SLOW_MS = 500;
 
 /**
- * Keeps as much on its way as the cluster answers in about half a second. More would only wait there, grow old, and be refused
- * and sent again; here it costs nothing to wait, and whoever gives up meanwhile takes its write back.
+ * Limits the bytes in flight to what the cluster can acknowledge in about half a second. More would only queue on the
+ * node, time out and be resent. Waiting in the client is free, and a write that times out there is known to be not
+ * applied.
  *
- * Halved when answers are slow or writes refused, once for all that was on its way then; else it grows by a quarter in the time
- * of an answer (multiplicative increase and decrease on delay, as the bottleneck is a queue that all clients share).
+ * The window is halved after a slow response or an overload error, at most once for the requests that were in flight
+ * together. Otherwise it grows by a quarter per round trip. This is delay-based multiplicative increase and decrease,
+ * since the bottleneck is a queue that all clients share.
  */
 export class SendWindow {
   #bytes = INFLIGHT_BYTES_FIRST;
   #cutAt = Number.NEGATIVE_INFINITY;
 
-  /** With so many bytes unanswered, may another frame go? One always may. */
+  /** Returns true if another frame may be sent. This is always the case when nothing is in flight. */
   admits(unanswered: number): boolean {
     return unanswered < this.#bytes;
   }
@@ -30,7 +34,7 @@ export class SendWindow {
     else if (this.#bytes < INFLIGHT_BYTES_MAX) this.#bytes = Math.min(INFLIGHT_BYTES_MAX, this.#bytes + bytes / 4);
   }
 
-  /** What was sent at `sentAt` came to a cluster that had too much to do. */
+  /** Halves the window, unless it has already been halved since `sentAt`. */
   tooMuch(sentAt: number, now: number): void {
     if (sentAt <= this.#cutAt) return;
     this.#cutAt = now;

@@ -1,4 +1,5 @@
-// A session and its batches: what makes a write happen exactly once however often it is sent.
+// Write sessions. A session numbers its batches, so that a batch is applied once however often it is sent (Raft thesis,
+// §6.3).
 import type { EraftError, Outcome } from '../../base/errors.js';
 import type { SessionName } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
@@ -7,7 +8,7 @@ import type { Shard } from '../shards.js';
 import type { WriteCall, WritePlace } from './call.js';
 import { type LooseWrite, looseWrites, type WriteParcel } from './parcel.js';
 
-/** Who decides about batches: the pipeline. */
+/** The batch's interface to its pipeline. */
 export interface BatchOwner {
   readonly lastRefusal: EraftError | undefined;
   onBatchAnswer(batch: WriteBatch, body: Uint8Array): void;
@@ -17,7 +18,8 @@ export interface BatchOwner {
 }
 
 /**
- * One CommandBatch with its place in a session. Its bytes never change while a copy may be on its way to a log.
+ * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
+ * still reach the log.
  */
 export class WriteBatch implements Awaiting, WritePlace {
   readonly answerKind = FRAME.written;
@@ -26,17 +28,17 @@ export class WriteBatch implements Awaiting, WritePlace {
   readonly sequence: number;
   readonly parcel: WriteParcel;
   readonly frame: Buffer;
-  /** The range by which its calls were sorted to the group. */
+  /** The shard descriptor with which its calls were routed. */
   readonly shard: Shard;
-  /** A copy was sent on the link that is up, and is not answered. */
+  /** True if a copy was sent on the current connection and has no response yet. */
   outstanding = false;
-  /** When the last copy was sent. */
+  /** The time at which the last copy was sent. */
   sentAt = 0;
-  /** A copy was lost, or refused in doubt: it may be in a log, now or later. */
+  /** True if a copy was lost or failed with an unknown outcome, so that the batch may be in the log now or later. */
   maybeProposed = false;
-  /** The last copy came before an earlier batch of the session. */
+  /** True if the last copy was rejected because it arrived before an earlier batch of the session. */
   gap = false;
-  /** It left its session: answers to its copies mean nothing any more. */
+  /** True once the batch is removed from its session. Later responses to its copies are ignored. */
   left = false;
 
   constructor(owner: BatchOwner, session: WriteSession, parcel: WriteParcel, frame: Buffer, shard: Shard) {
@@ -49,7 +51,7 @@ export class WriteBatch implements Awaiting, WritePlace {
     for (const call of parcel.calls) call.place = this;
   }
 
-  /** Every copy was refused by one who promises that it is in no log and will not be. */
+  /** True if every copy was rejected as `not-applied`, so that the batch is not in the log and cannot get there. */
   get certainlyNotProposed(): boolean {
     return !this.outstanding && !this.maybeProposed;
   }
@@ -62,7 +64,7 @@ export class WriteBatch implements Awaiting, WritePlace {
     return this.parcel.calls.some((call) => !call.done);
   }
 
-  /** Of the caller who waits longest; 0: nobody waits. */
+  /** The latest deadline among the pending calls, or 0 if none is pending. */
   get deadline(): number {
     let deadline = 0;
     for (const call of this.parcel.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
@@ -93,20 +95,23 @@ export class WriteBatch implements Awaiting, WritePlace {
   }
 }
 
-/** All of them, whether their callers still wait or not. */
+/** Returns all writes of a batch, including those whose calls are already settled. */
 export function writesOf({ frame, parcel }: WriteBatch): LooseWrite[] {
   return looseWrites(frame, parcel.calls);
 }
 
-/** A registered session. Batches are applied in sequence, without gaps; so one that never arrives holds back all behind it. */
+/** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
 export class WriteSession implements SessionName {
-  /** The revision of its registration. */
+  /** The session id, which is the revision of its registration. */
   readonly id: number;
   readonly secret: Uint8Array;
   nextSequence = 1;
-  /** Not answered yet, in sequence. */
+  /** The batches without a result, in sequence order. */
   readonly batches: WriteBatch[] = [];
-  /** A replica said that it does not know it: nothing that is not in a log yet can be applied any more. */
+  /**
+   * True if the cluster has reported the session as unknown. Batches that are not yet in the log can no longer be
+   * applied.
+   */
   dead = false;
 
   constructor(id: number, secret: Uint8Array) {
@@ -114,22 +119,28 @@ export class WriteSession implements SessionName {
     this.secret = secret;
   }
 
-  /** Everything up to here was answered: the cluster may forget the results. */
+  /**
+   * The sequence number up to which all results have been received. The cluster may discard its stored results up to
+   * here.
+   */
   get acknowledged(): number {
     return (this.batches[0]?.sequence ?? this.nextSequence) - 1;
   }
 
-  /** Sequences that the next batch would span, itself included. */
+  /** The number of sequence numbers from the oldest unacknowledged batch through the next new batch. */
   get span(): number {
     return this.nextSequence - this.acknowledged;
   }
 
-  /** Somebody waits for a result of it. */
+  /** True if any of the session's calls is still pending. */
   get isAwaited(): boolean {
     return this.batches.some((batch) => batch.isAwaited);
   }
 
-  /** What is neither answered nor on its way, in order. Each is to be sent before the next one is asked for. */
+  /**
+   * Yields, in order, the batches that have no result and are not in flight. The caller must send each one before it
+   * requests the next.
+   */
   *toRepeat(): Iterable<WriteBatch> {
     let earlierOutstanding = false;
     let repeated = false;
@@ -139,7 +150,7 @@ export class WriteSession implements SessionName {
         earlierOutstanding = true;
         continue;
       }
-      // Behind a gap it would only meet the same gap, unless what fills it goes right before.
+      // This batch would hit the same gap again, unless an earlier batch was just resent ahead of it.
       if (batch.gap && earlierOutstanding && !repeated) continue;
       repeated = true;
       yield batch;
@@ -151,7 +162,7 @@ export class WriteSession implements SessionName {
     if (at >= 0) this.batches.splice(at, 1);
   }
 
-  /** Takes out `from` and everything behind it. */
+  /** Removes and returns `from` and all later batches. */
   cut(from: WriteBatch): WriteBatch[] {
     const at = this.batches.indexOf(from);
     const cut = at < 0 ? [] : this.batches.splice(at);
@@ -160,11 +171,11 @@ export class WriteSession implements SessionName {
   }
 }
 
-/** Those of one pipeline. */
+/** The current and the retired sessions of one pipeline. */
 export class WriteSessions {
-  /** It gets the new batches. */
+  /** The session that receives new batches. */
   current: WriteSession | undefined;
-  /** They get none, and have some that are still in doubt. */
+  /** Sessions that receive no new batches, but still have batches in doubt. */
   retired: WriteSession[] = [];
 
   get batches(): WriteBatch[] {

@@ -1,4 +1,4 @@
-// The results of an answered batch, handed to the callers that still wait.
+// Distributes the results of a batch to its pending calls.
 import { EraftError } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import type { PendingCalls } from '../call.js';
@@ -6,10 +6,11 @@ import { appliedWithoutResult, EntryLeftOut, skipConditions, type WriteCall } fr
 import type { WriteBatch } from './session.js';
 
 /**
- * Settles every call of an applied batch.
+ * Settles the calls of an applied batch.
  *
- * @returns those that have to be sent again: transactions that failed and whose entries did not fit the answer, which changed nothing,
- *   and deletions that go on in another shard
+ * @returns The calls that must be submitted again: deletions that continue in another shard, and transactions whose
+ *   conditions failed but whose entries did not fit in the response. Such a transaction changed nothing, so it is safe
+ *   to repeat.
  */
 export function settleApplied(batch: WriteBatch, result: ResultReader, pending: PendingCalls): WriteCall[] {
   const again: WriteCall[] = [];
@@ -33,11 +34,11 @@ function settleBlind(call: WriteCall, revision: number, pending: PendingCalls): 
   if (call.shape.blind) {
     if (pending.settle(call)) call.resolve({ revision });
   } else {
-    pending.reject(call, appliedWithoutResult(revision, 'the replica sent no result'));
+    pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
   }
 }
 
-/** @returns false when the call is to be sent again */
+/** Settles one call with its result. Returns false if the call must be submitted again instead. */
 function settleOne(
   call: WriteCall,
   result: ResultReader,
@@ -62,14 +63,17 @@ function errorOf(error: unknown, revision: number): unknown {
   if (error instanceof EntryLeftOut)
     return new EraftError(
       'ERAFT_FRAME_TOO_LARGE',
-      'conditions have failed, and nothing was changed; but their entries are too large for one answer. Use fewer conditions on large values',
+      'conditions failed and nothing was changed, but their entries are too large for one response. Use fewer conditions on large values',
     );
-  // The previous value is not UTF-8: a caller must not take that for a write that did not happen.
+  // The previous value is not valid UTF-8. A plain TypeError would wrongly suggest that the write was not applied.
   if (error instanceof TypeError) return appliedWithoutResult(revision, error.message, error);
   return error;
 }
 
-/** An earlier copy was applied, and its results are no longer stored. Those of blind writes follow from the revision. */
+/**
+ * Settles a batch that was applied earlier, and whose results the cluster no longer stores. Writes that return only a
+ * revision still succeed, because it can be derived from the batch's first revision.
+ */
 export function settleForgotten(batch: WriteBatch, result: ResultReader, pending: PendingCalls): void {
   const { calls } = batch.parcel;
   for (let i = 0; i < calls.length; i++) {
@@ -81,13 +85,13 @@ export function settleForgotten(batch: WriteBatch, result: ResultReader, pending
     } else {
       pending.reject(
         call,
-        appliedWithoutResult(revision, 'its result is no longer stored: an earlier answer was lost'),
+        appliedWithoutResult(revision, 'the first response was lost and its result is no longer stored'),
       );
     }
   }
 }
 
-/** Marks the calls that have held their batch up. @returns whether that is news */
+/** Marks the calls whose keys are locked by a transaction. Returns true if any of them was not marked before. */
 export function blame({ parcel }: WriteBatch, result: ResultReader): boolean {
   const guilty = parcel.calls.filter(
     (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isHeldUp,

@@ -1,4 +1,4 @@
-// Writes that no group can be given yet, in the order in which they were called.
+// Holds writes that cannot be routed yet, in call order. They wait for earlier writes or for a newer shard map.
 import { EraftError } from '../../base/errors.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
@@ -20,14 +20,17 @@ export class WaitingWrites implements WritePlace {
     return this.#writes.size === 0;
   }
 
-  /** Takes a new write, checked and copied like any other: by way of a queue for it alone. @throws EraftError */
+  /**
+   * Adds a new write. It passes through a temporary queue, so that it is validated and copied like any other write.
+   * @throws EraftError if it exceeds a size limit.
+   */
   take(call: WriteCall, commands: readonly Command[]): void {
     const queue = new WriteQueue(this.#backlog, () => undefined);
     new WriteIntake(this.#channel, queue).put(call, commands);
     for (const loose of queue.dissolve()) this.#enter(loose);
   }
 
-  /** Takes writes back that were given to a group: to where they were in the order. */
+  /** Adds writes that a pipeline has returned, and restores call order. */
   takeBack(writes: readonly LooseWrite[]): void {
     for (const loose of writes) this.#enter(loose);
     this.#writes = new Map([...this.#writes].sort(([a], [b]) => a.order - b.order));
@@ -39,7 +42,10 @@ export class WaitingWrites implements WritePlace {
     this.#backlog.enter(call);
   }
 
-  /** Offers each to `place`, in order, which tells whether it took it. It is not among those that wait meanwhile. */
+  /**
+   * Calls `tryRoute` for each write in order, and removes those for which it returns true. A write does not count
+   * towards the backlog during its `tryRoute` call.
+   */
   offer(place: (call: WriteCall, commands: readonly Command[]) => boolean): void {
     for (const [call, commands] of this.#writes) {
       this.#backlog.leave(call);
@@ -56,7 +62,7 @@ export class WaitingWrites implements WritePlace {
 
   get lastRefusal(): EraftError | undefined {
     if (!this.#channel.isUp) return this.#channel.lastReason;
-    const why = 'it waits for earlier writes to be answered, or for word of the shard that has its key now';
+    const why = "waiting for earlier writes to complete, or for the new location of the key's shard";
     return new EraftError('ERAFT_UNAVAILABLE', why);
   }
 }
