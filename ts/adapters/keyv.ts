@@ -1,4 +1,5 @@
-// eraft/keyv: a storage adapter of Keyv 5. Keyv 6 takes those, too, and leaves namespaces to them if they have all of these methods.
+// The entry point `eraft/keyv`: a storage adapter for Keyv 5. Keyv 6 accepts it too, and leaves namespacing to an
+// adapter that implements all of the methods below.
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
 import { deleteAll, putFor, readEach, writeEach } from './many.js';
@@ -6,61 +7,88 @@ import { Connection, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
+/** Options for {@link KeyvEraft}. */
 export interface KeyvEraftOptions {
-  /** Stands before each of its keys in the store. Default 'keyv:'. */
+  /** Prepended to every key that the adapter stores. Default: `'keyv:'`. */
   readonly prefix?: string | undefined;
 }
 
-/** `new Keyv({ store: new KeyvEraft(store) })`: one adapter for each Keyv. Keys expire in the store. See docs/adapters.md. */
+/**
+ * A Keyv storage adapter that is backed by a `Store` or `Client`. Create one adapter per Keyv instance. TTLs are
+ * enforced by the store. Methods reject with an `EraftError` (see docs/errors.md). See docs/adapters.md.
+ *
+ * @example
+ * const keyv = new Keyv({ store: new KeyvEraft(store) });
+ * await keyv.set('greeting', 'hello', 60_000);
+ */
 export class KeyvEraft extends EventEmitter {
-  /** Keyv 5 offers `iterator` only for dialects on a list of its own, and looks at this for nothing else. */
+  /**
+   * Keyv 5 enables `iterator` only for a fixed list of dialects, so the adapter claims to be etcd. Keyv uses this field
+   * for nothing else.
+   */
   readonly opts = { dialect: 'etcd', url: '' };
-  /** Set by Keyv. */
+  /** The namespace, which Keyv sets. */
   namespace?: string;
   readonly #connection: Connection<'utf8', 'utf8'>;
   readonly #prefix: string;
 
+  /**
+   * @param source - An open `Store` or `Client`, or a function that opens one.
+   * @throws `TypeError` if `source` is neither.
+   */
   constructor(source: Source, { prefix = 'keyv:' }: KeyvEraftOptions = {}) {
     super();
     this.#connection = new Connection(source, 'utf8', 'utf8');
     this.#prefix = prefix;
   }
 
-  /** The text that Keyv has made of the value. */
+  /** Returns the value as Keyv serialized it, or `undefined` if the key does not exist. */
   async get<Value = string>(key: string): Promise<Value | undefined> {
     return (await this.getMany<Value>([key]))[0];
   }
 
+  /** Returns the serialized value of each key, or `undefined` for a missing key. The reads are not atomic. */
   getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
     return this.#each(readEach, keys, (kv, space, key) => kv.get(space + key) as Promise<Value | undefined>);
   }
 
+  /** Checks whether the key exists. */
   async has(key: string): Promise<boolean> {
     return (await this.hasMany([key])).every(Boolean);
   }
 
+  /** Checks for each key whether it exists. The reads are not atomic. */
   hasMany(keys: string[]): Promise<boolean[]> {
     return this.#each(readEach, keys, (kv, space, key) => kv.has(space + key));
   }
 
-  /** @param ttl - milliseconds */
+  /**
+   * Stores a serialized value of up to 1 MiB.
+   *
+   * @param ttl - The time to live in milliseconds. Default: 0, which means no expiry.
+   * @returns Always true; a failure rejects.
+   */
   async set(key: string, value: string, ttl = 0): Promise<boolean> {
     await this.setMany([{ key, value, ttl }]);
     return true;
   }
 
+  /**
+   * Stores several values, each with an optional `ttl` in milliseconds. Not atomic: after a partial failure, the
+   * error's outcome is `unknown`.
+   */
   async setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<void> {
     await this.#each(writeEach, entries, (kv, space, { key, value, ttl }) => putFor(kv, space + key, value, ttl));
-    // Keyv hands these flags to its caller, though its type for adapters has none.
+    // Keyv passes this array on to its caller, although its adapter type declares no result.
     return entries.map(() => true) as never;
   }
 
-  /** @returns whether it was there */
+  /** Deletes a key, and returns whether it existed. */
   delete(key: string): Promise<boolean> {
     return this.deleteMany([key]);
   }
 
-  /** @returns whether all were there */
+  /** Deletes several keys, and returns whether all of them existed. Not atomic. */
   async deleteMany(keys: string[]): Promise<boolean> {
     const results = await this.#each(writeEach, keys, (kv, space, key) =>
       kv.transact([{ delete: space + key }], { when: [{ key: space + key, exists: true }] }),
@@ -68,23 +96,32 @@ export class KeyvEraft extends EventEmitter {
     return results.every(({ ok }) => ok);
   }
 
-  /** All of its namespace. */
+  /** Deletes all keys in the adapter's namespace. Not atomic. */
   async clear(): Promise<void> {
     const prefix = this.#space();
     await deleteAll(await this.#connection.open(), { prefix });
   }
 
+  /**
+   * Yields each key and serialized value of a namespace, in key order.
+   *
+   * @param namespace - Default: the adapter's namespace.
+   */
   async *iterator<Value = string>(namespace?: string): AsyncGenerator<[string, Awaited<Value>], void> {
     const prefix = this.#space(namespace);
     for await (const { key, value } of (await this.#connection.open()).scan({ prefix }))
       yield [key.slice(prefix.length), value as Awaited<Value>];
   }
 
+  /** Closes the store if the adapter opened it through a function. A store that was passed in directly stays open. */
   async disconnect(): Promise<void> {
     await this.#connection.close();
   }
 
-  /** All on one store: a call that `disconnect` interrupts must not open another. */
+  /**
+   * Runs `call` for every item. The store is obtained once, so that an operation that `disconnect` interrupts does not
+   * reopen it.
+   */
   async #each<T, R>(
     each: typeof readEach,
     items: T[],
@@ -95,7 +132,10 @@ export class KeyvEraft extends EventEmitter {
     return await each(items, (item) => call(kv, space, item));
   }
 
-  /** Keyv may or may not put its namespace into keys. No namespace begins another one here, also if it has a colon. */
+  /**
+   * Returns the key prefix for a namespace; Keyv itself does not always prefix its keys. The namespace is escaped, so
+   * that no namespace's prefix is a prefix of another's, even if it contains a colon.
+   */
   #space(namespace = this.namespace ?? ''): string {
     return `${this.#prefix}${encodeURIComponent(namespace)}:`;
   }

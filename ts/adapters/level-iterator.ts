@@ -3,10 +3,10 @@ import { compareBytes } from '../base/bytes.js';
 import type { KeyValue, ScanOptions } from '../client/key-value.js';
 import { rangeOf } from '../client/range.js';
 
-/** As abstract-level hands it down. */
+/** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
   reverse: boolean;
-  /** -1: none. */
+  /** The maximum number of entries, or -1 for no limit. */
   limit: number;
 }
 
@@ -17,15 +17,15 @@ export interface IteratorOptions extends LevelRange {
 
 type Pair = [key: Uint8Array | undefined, value: Uint8Array | undefined];
 
-/** Who seeks often wants few entries each time, who reads on wants many. */
+/** Pages start small and grow: a caller that seeks often needs few entries, and a sequential reader needs many. */
 const PAGE_ENTRIES = { first: 16, max: 4_096 };
 
-/** The same memory. */
+/** Wraps `bytes` in a Buffer without copying. */
 export function bufferOf(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-/** In Level `gte` overrides `gt`, and `lte` overrides `lt`. */
+/** Converts a Level range to scan options under `prefix`. In Level, `gte` overrides `gt` and `lte` overrides `lt`. */
 export function scanRange(prefix: Uint8Array, range: LevelRange): ScanOptions {
   const scan: ScanOptions = { prefix, reverse: range.reverse };
   for (const name of [range.gte ? 'gte' : 'gt', range.lte ? 'lte' : 'lt'] as const) {
@@ -35,13 +35,16 @@ export function scanRange(prefix: Uint8Array, range: LevelRange): ScanOptions {
   return scan;
 }
 
-/** Holds nothing in the store: each page is a scan of its own, so it outlasts elections and splits. */
+/**
+ * The iterator of `EraftLevel`. Each page is a separate scan, so the iterator holds no server state and survives
+ * elections and splits.
+ */
 export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Array> {
   readonly #kv: Promise<KeyValue>;
   readonly #prefix: Uint8Array;
   readonly #options: IteratorOptions;
   readonly #range: ScanOptions;
-  /** What is not fetched yet; undefined: nothing. */
+  /** The part of the range that has not been fetched yet. Undefined when the iterator is exhausted. */
   #rest: ScanOptions | undefined;
   #page: Pair[] = [];
   #at = 0;
@@ -68,7 +71,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     return pairs;
   }
 
-  /** A target outside of its range ends it. */
+  /** Moves to `target`. A target outside the iterator's range ends the iteration. */
   protected _seek(target: Uint8Array): void {
     const key = Buffer.concat([this.#prefix, target]);
     const { first, end } = rangeOf(this.#range);

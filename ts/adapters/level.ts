@@ -1,4 +1,4 @@
-// eraft/level: a store as an abstract-level database.
+// The entry point `eraft/level`: exposes a store as an abstract-level database.
 
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
@@ -11,15 +11,19 @@ import { Connection, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
+/** Options for {@link EraftLevel}, in addition to those of abstract-level. */
 export interface EraftLevelOptions<K, V> extends AbstractDatabaseOptions<K, V> {
-  /** Stands before each of its keys in the store. Default 'level:'. With '' it has the whole store, and no empty key. */
+  /**
+   * Prepended to every key that the database stores. Default: `'level:'`. With `''`, the database covers the whole
+   * store, and the empty key is not allowed.
+   */
   prefix?: Bytes | undefined;
 }
 
 type BatchOperation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array };
 
 const MANIFEST = {
-  encodings: { buffer: true }, // from views, Level would decode text without its byte order mark
+  encodings: { buffer: true }, // Not `view`: with it, Level would strip the byte order mark when it decodes text.
   permanence: true,
   seek: true,
   has: true,
@@ -29,18 +33,32 @@ const MANIFEST = {
   errorIfExists: false,
 };
 
-/** Why keys cannot be read at one moment. */
+/** The errors of a getMany that is too large to be atomic. Its keys are then read individually. */
 const TOO_WIDE = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
-/** Reads are linearizable, writes durable, and a batch is one transaction. Iterators have no snapshots. See docs/adapters.md. */
+/**
+ * An abstract-level database that is backed by a `Store` or `Client`. Reads are linearizable, writes are durable, and a
+ * batch is one transaction of at most 2 MiB. Iterators do not use snapshots. See docs/adapters.md.
+ *
+ * @example
+ * const db = new EraftLevel(store, { valueEncoding: 'json' });
+ * await db.put('user/1', { name: 'Ada' });
+ */
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
   readonly #connection: Connection<'bytes', 'bytes'>;
   readonly #prefix: Uint8Array;
-  /** Level calls nothing before `_open`. Called without an await in between, it copies buffers before their owner uses them again. */
+  /**
+   * Set by `_open`, which Level calls before any other method. It is not a promise, because calls must reach the store
+   * synchronously, so that buffers are copied before the caller reuses them.
+   */
   #kv!: KeyValue;
-  /** Calls of several steps: Level closes without waiting for them. */
+  /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
   readonly #underWay = new UnderWay();
 
+  /**
+   * @param source - An open `Store` or `Client`, or a function that opens one.
+   * @throws `TypeError` if `source` is neither, or if `prefix` is not a string or `Uint8Array`.
+   */
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
     demandBytes(prefix, 'prefix');
     const connection = new Connection(source, 'bytes', 'bytes');

@@ -1,10 +1,13 @@
-// Calls of any size, over any number of shards.
+// Bulk operations for the adapters. They accept any number of keys in any shards, and are not atomic.
 import { EraftError } from '../base/errors.js';
 import type { Bytes, KeyValue, ScanOptions } from '../client/key-value.js';
 
-/** Calls of one turn travel together; so many fit the queue of a client even with the largest values. */
+/**
+ * The number of calls that are issued together and so share a batch. This many fit in a client's queue even with the
+ * largest values.
+ */
 const CALLS_AT_ONCE = 48;
-/** Others wait while a deletion walks its keys. */
+/** The limit for one deleteRange call, which delays the shard's other writes while it runs. */
 const KEYS_OF_A_DELETION = 10_000;
 
 export async function readEach<T, R>(items: readonly T[], read: (item: T) => Promise<R>): Promise<R[]> {
@@ -26,13 +29,13 @@ export async function writeEach<T, R>(items: readonly T[], write: (item: T) => P
   return results;
 }
 
-/** That one call was not applied says nothing of those beside it. */
+/** Turns a `not-applied` error into an `unknown` one, for an operation of which other parts were applied. */
 function ofPart(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.outcome !== 'not-applied') return cause;
-  return new EraftError('ERAFT_OUTCOME_UNKNOWN', `only a part of the call was done: ${cause.message}`, { cause });
+  return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the operation was only partially applied: ${cause.message}`, { cause });
 }
 
-/** Not atomic. */
+/** Deletes up to `limit` keys of a range, in several calls. Not atomic. */
 export async function deleteAll<K, V>(
   kv: KeyValue<K, V>,
   range: ScanOptions,
@@ -46,7 +49,10 @@ export async function deleteAll<K, V>(
   }
 }
 
-/** A time to live as libraries give it: absent, 0 and Infinity mean for ever, and it may have a fraction. */
+/**
+ * Puts a value with a TTL in the form that other libraries use: it may be fractional, and undefined, 0 and Infinity
+ * mean no expiry.
+ */
 export function putFor<K, V>(kv: KeyValue<K, V>, key: Bytes, value: Bytes, ms: number | undefined): Promise<unknown> {
   return kv.put(key, value, !ms || ms > Number.MAX_SAFE_INTEGER ? {} : { ttlMs: Math.max(1, Math.ceil(ms)) });
 }

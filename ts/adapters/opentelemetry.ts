@@ -1,4 +1,5 @@
-// eraft/opentelemetry: makes spans of what eraft tells through node:diagnostics_channel. Needs the package @opentelemetry/api.
+// The entry point `eraft/opentelemetry`: creates spans from the events that eraft publishes on
+// node:diagnostics_channel. Requires the package @opentelemetry/api.
 import {
   propagation,
   ROOT_CONTEXT,
@@ -14,10 +15,14 @@ import { demandKnownOptions } from '../base/known-options.js';
 import { CALLS, REQUESTS, type TracedCall, type TracedRequest, type Tracing } from '../base/tracing.js';
 import { VERSION } from '../base/version.js';
 
+/** Options for {@link instrument}. */
 export interface InstrumentOptions {
-  /** Default: the global one. */
+  /** The provider that creates the tracer. Default: the global provider. */
   readonly tracerProvider?: TracerProvider | undefined;
-  /** Puts keys into spans, and messages of errors, which may name keys. Default false: a key may be a secret, as the id of a session is. */
+  /**
+   * Adds keys and error messages, which may contain keys, to spans. Default: false, because a key can be a secret such
+   * as a session id.
+   */
   readonly keys?: boolean | undefined;
 }
 
@@ -25,10 +30,13 @@ const KEY_LENGTH_MAX = 256;
 const METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'PUT', 'POST', 'DELETE', 'OPTIONS', 'PATCH']);
 
 /**
- * From now on, calls of `Client`, `Store` and `Replica` in this thread are spans under the span that is active where they are made.
- * HTTP requests that eraft serves are spans under their `traceparent`. Call it once, before or after stores are opened.
+ * Enables tracing in this thread. Each call on a `Client`, `Store` or `ReplicatedStateMachine` becomes a child of the
+ * span that is active where the call is made. Each HTTP request that eraft serves becomes a child of its `traceparent`
+ * header. Call it once, before or after opening stores.
  *
- * @returns what turns it off; spans that have begun still end
+ * @returns A function that disables tracing. Spans that have already started are still ended.
+ * @example
+ * const disable = instrument({ keys: true });
  */
 export function instrument(options: InstrumentOptions = {}): () => void {
   demandKnownOptions('instrument', options, '', { '': ['tracerProvider', 'keys'] });
@@ -95,7 +103,7 @@ function settleCall(span: Span, call: TracedCall, keys: boolean): void {
 }
 
 function startRequest(tracer: Tracer, { method, route, traceparent, tracestate }: TracedRequest): Span {
-  // Not the active context: that is the one in which the server began to listen.
+  // Do not use the active context: it is the one in which the server started listening.
   const parent = propagation.extract(ROOT_CONTEXT, { traceparent, tracestate });
   const isKnown = METHODS.has(method);
   const attributes = { 'http.request.method': isKnown ? method : '_OTHER', ...(route && { 'http.route': route }) };

@@ -1,21 +1,25 @@
-// ts/adapters: a store behind the interfaces of other libraries: level.ts, keyv.ts, unstorage.ts. Each is an entry point of the package.
+// The store behind an adapter.
 //
-// In:   any KeyValue. Not: anything that a user could not write; the addon is never loaded from here.
-// May import: ts/client, ts/base.
+// ts/adapters exposes any KeyValue through the interfaces of other libraries: level.ts, keyv.ts and unstorage.ts, each
+// of which is an entry point of the package. The adapters do nothing that an application could not do itself. They may
+// import ts/client and ts/base, and never load the native addon.
 import type { E, Encoding, KeyValue } from '../client/key-value.js';
 
 type AnyStore = KeyValue<unknown, unknown>;
 
-/** A `Store` or `Client`, which stays yours to close. Or a function that opens one: the adapter calls it when needed, and closes what it got. */
+/**
+ * The store that an adapter uses. Either an open `Store` or `Client`, which the caller must close; or a function that
+ * opens one, which the adapter calls on first use and whose result the adapter closes.
+ */
 export type Source = AnyStore | (() => Promise<AnyStore>);
 
-/** The store of an adapter, in the encodings that it works with. */
+/** Opens an adapter's store on first use, as a typed handle with the adapter's encodings. */
 export class Connection<A extends E, B extends E> {
   readonly #source: Source;
   readonly #encodings: readonly [A, B];
   #opened: Promise<KeyValue<Encoding[A], Encoding[B]>> | undefined;
 
-  /** @throws TypeError */
+  /** @throws TypeError if `source` is neither a store nor a function. */
   constructor(source: Source, key: A, value: B) {
     if (typeof source !== 'function' && typeof source?.as !== 'function')
       throw new TypeError('an adapter needs a Store, a Client, or a function that opens one. Is an await missing?');
@@ -23,7 +27,7 @@ export class Connection<A extends E, B extends E> {
     this.#encodings = [key, value];
   }
 
-  /** After a failure, and after `close`, the next call opens it again. */
+  /** Returns the store, opening it if necessary. After a failure or `close`, the next call opens it again. */
   open(): Promise<KeyValue<Encoding[A], Encoding[B]>> {
     if (this.#opened !== undefined) return this.#opened;
     const source = this.#source;

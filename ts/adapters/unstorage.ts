@@ -1,4 +1,4 @@
-// eraft/unstorage: a driver of unstorage.
+// The entry point `eraft/unstorage`: a driver for unstorage.
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
 import { isHistoryLost, mayPass } from '../client/watches/history.js';
@@ -7,20 +7,33 @@ import { Connection, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
+/** Options for {@link eraftDriver}. */
 export interface EraftDriverOptions {
+  /** An open `Store` or `Client`, or a function that opens one. */
   readonly store: Source;
-  /** Stands before each of its keys in the store. Default 'unstorage:'. */
+  /** Prepended to every key that the driver stores. Default: `'unstorage:'`. */
   readonly prefix?: string | undefined;
-  /** Seconds to live for items that are set without `ttl`. Default: for ever. */
+  /** The time to live in seconds for items that are set without a `ttl`. Default: no expiry. */
   readonly ttl?: number | undefined;
-  /** A watch has missed changes and goes on (ERAFT_HISTORY_LOST), or has ended. Default: a warning of the process. */
+  /**
+   * Called when a watch has missed changes and continues (`ERAFT_HISTORY_LOST`), or has ended with an error. Default:
+   * `process.emitWarning`.
+   */
   readonly onWatchError?: ((error: Error) => void) | undefined;
 }
 
-/** `createStorage({ driver: eraftDriver({ store }) })`. Items expire in the store, and `watch` tells of everybody's changes. */
+/**
+ * Creates an unstorage driver that is backed by a `Store` or `Client`. TTLs are enforced by the store, and `watch`
+ * reports the changes of all clients. See docs/adapters.md.
+ *
+ * @throws `TypeError` if `options.store` is missing or invalid.
+ * @example
+ * const storage = createStorage({ driver: eraftDriver({ store }) });
+ * await storage.setItem('greeting', 'hello');
+ */
 export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDriverOptions> {
   const { store, prefix = 'unstorage:', ttl = 0, onWatchError = (error) => process.emitWarning(error) } = options;
-  if (store === undefined) throw new TypeError('the driver needs its store as an option: eraftDriver({ store })');
+  if (store === undefined) throw new TypeError('the store option is required: eraftDriver({ store })');
   const connection = new Connection(store, 'utf8', 'bytes');
   const watches = new Set<Unwatch>();
   const get = async (key: string): Promise<Buffer | null> => {
@@ -67,7 +80,10 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
   };
 }
 
-/** Resolves when the watch has begun. */
+/**
+ * Passes changes to `callback`, and restarts the watch after transient errors or missed changes. Resolves when the
+ * watch has started.
+ */
 function follow(
   kv: KeyValue<string, unknown>,
   range: { prefix: string; signal: AbortSignal },
@@ -82,7 +98,7 @@ function follow(
         begun();
         for (const change of changes) {
           if (!('key' in change)) continue;
-          // What a listener throws is an uncaught exception, and does not end the watch.
+          // In a microtask, an exception from the listener becomes an uncaught exception and does not end the watch.
           queueMicrotask(() =>
             callback(change.type === 'put' ? 'update' : 'remove', change.key.slice(range.prefix.length)),
           );
