@@ -1,5 +1,5 @@
-// Who has subscribed to what at this node. A message is an entry in the history of a shard, which every node with subscribers follows:
-// so they get it once and in order, whoever leads meanwhile.
+// The pub/sub subscriptions of this node. A published message is an entry in a shard's change log, which every node
+// with subscribers follows. Subscribers therefore receive each message once and in order, even across leader changes.
 import { equalBytes } from '../base/bytes.js';
 import type { Logger } from '../base/logger.js';
 import type { RawChange } from '../client/watches/history.js';
@@ -17,16 +17,22 @@ import type { RedisStore } from './store.js';
 
 export type Kind = 'channel' | 'pattern';
 
-/** Each message is compared with all of them. */
+/** Limited, because every message is matched against all patterns. */
 const PATTERNS_MAX = 4_096;
 const SUBSCRIPTION_BYTES = 512;
-/** What clients ask of a sentinel. It needs no history, nor a leader. */
+/**
+ * Matches the channels that clients subscribe to on a Redis Sentinel. They are served locally, without a change log or
+ * a leader.
+ */
 export const OF_SENTINEL = /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
-/** Each with a revision of the first shard: what came before it is not for them, although this node may hear of it later. */
+/**
+ * Maps each subscriber to the first shard's revision at the time of subscribing. Messages up to that revision are not
+ * delivered to it, even if this node receives them later.
+ */
 type Listeners = Map<Session, number>;
 
-/** May it get keyspace notifications? */
+/** Returns true if a subscription to `name` can receive keyspace notifications. */
 export function isAboutKeys(kind: Kind, name: string): boolean {
   return name.startsWith(EVENT_PREFIX) || (kind === 'pattern' && EVENT_PREFIX.startsWith(prefixOf(name)));
 }
@@ -79,7 +85,7 @@ export class Broker {
     return [...this.#listeners[kind].keys()];
   }
 
-  /** How many would get a message here. */
+  /** Returns the number of subscriptions on this node that match `channel`. */
   async audience(channel: string): Promise<number> {
     let count = this.#listeners.channel.get(channel)?.size ?? 0;
     await this.#pace.each(this.#listeners.pattern.entries(), ([pattern, { size }]) => {
@@ -88,7 +94,11 @@ export class Broker {
     return count;
   }
 
-  /** @param before - they take effect behind it. @returns the number of the session's subscriptions after each */
+  /**
+   * Subscribes the session to `names`, once `previousCommands` has resolved.
+   *
+   * @returns The session's subscription count after each name.
+   */
   async join(session: Session, kind: Kind, names: readonly string[], before: Promise<unknown>): Promise<number[]> {
     const feeds = [...new Set(names.flatMap((name) => this.#feedsOf(kind, name)))];
     for (const feed of feeds) feed.hold();
@@ -97,10 +107,10 @@ export class Broker {
       const begun = feeds.map((feed) => feed.begun());
       const [since] = await Promise.all([now, before, ...begun]);
       if (feeds.some((feed, i) => feed.begun() !== begun[i]))
-        refuse('TRYAGAIN this node has missed messages meanwhile');
+        refuse('TRYAGAIN this node missed messages while subscribing');
       const { pattern: patterns } = this.#listeners;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
-        refuse(`ERR a node takes ${PATTERNS_MAX} different patterns: subscribe to channels instead`);
+        refuse(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
       const refusal = session.caller?.refusalOfWatches(
         names.filter((name) => !session.subscribed[kind].has(name)).length,
       );
@@ -140,7 +150,10 @@ export class Broker {
       for (const name of session.subscribed[kind]) this.leave(session, kind, name);
   }
 
-  /** To the subscribers of this node; of patterns, to those that `isMeant`. */
+  /**
+   * Sends a message to this node's subscribers of `channel`, and of the matching patterns that `includePattern`
+   * accepts.
+   */
   async deliver(
     channel: string,
     message: string,
@@ -180,14 +193,17 @@ export class Broker {
       await this.deliver(channel, message, isMeant, this.#revisionOf(change));
   }
 
-  /** undefined: it may be that of another shard than the first. */
+  /**
+   * Returns the change's revision, or undefined if it may be from a shard other than the first, and so is not
+   * comparable.
+   */
   #revisionOf({ key, revision }: RawChange): number | undefined {
     return this.#store.parts.shards.only !== undefined || equalBytes(key, FIRST_KEY) ? revision : undefined;
   }
 
-  /** A broken connection is how a Redis client learns that it may have missed something. */
+  /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */
   #onLost(feed: Feed, error: unknown): void {
-    this.#logger.warn('Redis subscribers cannot be served without a gap: closing their connections', { error });
+    this.#logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
     for (const kind of ['channel', 'pattern'] as const) {
       for (const [name, listeners] of this.#listeners[kind])
         if (this.#feedsOf(kind, name).includes(feed)) for (const { line } of listeners.keys()) line.end();

@@ -1,40 +1,45 @@
-// What the door knows of a command.
+// The definition of a Redis command in the command table.
 import { ALL_KEYS, type Fence, type Need } from '../kv/access/access.js';
 import type { Answer, Reply } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** Commands of one connection are under way together only if they have the same lane, and that is not `alone`. */
+/**
+ * Commands of one connection run concurrently only if they have the same ordering class, and that class is not `alone`.
+ */
 export type Lane = 'read' | 'write' | 'publish' | 'subscribe' | 'alone';
 
-/** A command as the state machine runs it. */
+/** A command in the form that the state machine executes. */
 export interface Logged {
   readonly words: Words;
   readonly keys: Words;
-  /** Of a script, which can reach keys that it does not name. */
+  /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
   readonly fence?: Fence | undefined;
-  /** What the door adds to a reply that is no error. */
+  /** Transforms a successful reply on this node before it is sent. */
   readonly finish?: (reply: Reply) => Answer;
 }
 
 export interface Command {
-  /** Its words, the name included. Negative: at least so many. */
+  /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
   readonly arity: number;
-  /** Without one it asks nothing of the store, and answers at once. */
+  /** Undefined if the command does not use the store and replies immediately. */
   readonly lane?: Lane;
-  /** For a key that it has not named. Later commands would pass it. */
+  /**
+   * True if the command is retried when it uses an undeclared key. Later commands must wait, or they would overtake the
+   * retry.
+   */
   readonly mayRunAgain?: boolean;
   readonly needs?: (words: Words) => readonly Need[];
-  /** It gets a line in the audit. */
+  /** True if the command is written to the audit log. */
   readonly isAct?: true;
-  /** How it runs in the state machine. With `run` as well, that is for transactions. */
+  /** Builds the command for the state machine. If `run` is also defined, this form is used only inside MULTI. */
   readonly logged?: (session: Session, words: Words) => Logged;
   readonly run?: (session: Session, words: Words) => Answer;
-  /** Between MULTI and EXEC. Default: it is queued. */
+  /** The behaviour between MULTI and EXEC. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';
 }
 
-/** By name in small letters; `client|id` for a subcommand. */
+/** Maps lower-case command names to commands. A subcommand is named like `client|id`. */
 export type Commands = Readonly<Record<string, Command>>;
 
 export const READS_ALL = (): Need[] => [{ right: 'read', keys: ALL_KEYS }];

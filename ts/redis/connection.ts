@@ -1,11 +1,13 @@
-// One client: requests are read, begun in order, and answered in order.
+// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive.
 //
-// SAFETY: a command sees what the commands before it on its connection have done, and nothing of those behind it.
-// Claim:   also when the client does not wait for replies.
-// Why:     a command begins only when all that is under way is in its lane. Writes to a shard keep their order by themselves. Reads
-//          change nothing, and those of one lane begin in one turn, so that they share a view.
-// Not:     writes to different shards that are under way together: others may see them in any order.
-// Checked: test/redis/commands.test.ts
+// SAFETY: pipelined commands take effect in order.
+// Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
+//          client does not wait for replies.
+// Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
+//          shard in order. Reads change nothing, and concurrent reads start in the same turn, so they see the same
+//          state.
+// Limit:   other clients may observe concurrent writes to different shards in any order.
+// Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import { MiB } from '../base/limits.js';
 import { clientAt } from '../tls/identity.js';
@@ -15,23 +17,33 @@ import { errorReply, type Reply } from './replies.js';
 import { RequestReader, weightOf } from './request-reader.js';
 import { type Line, Session, type Shared } from './session.js';
 
-/** Requests that wait, and as many that were begun and are not answered; their bytes together. */
+/**
+ * The count limits queued commands and unsent replies separately. The byte limit covers queued and running commands
+ * together.
+ */
 const CALLS_MAX = 1_024;
 const CALLS_BYTES_MAX = 4 * MiB;
-/** Each may find a megabyte. */
+/** Limited, because each read can return a megabyte. */
 const READS_MAX = 128;
-/** With so much unread, nothing more is begun. Some clients send a whole pipeline before they read. */
+/**
+ * No command is started while this many reply bytes are unread. It is large, because some clients send a whole pipeline
+ * before they read.
+ */
 const PAUSE_BYTES = 16 * MiB;
-/** A subscriber that is so far behind is dropped. */
+/** A subscriber with more unread bytes than this is disconnected. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
-/** For the last replies; and behind them, as closing while the client still sends could take them from it. */
+/** The time allowed for sending the last replies when the connection is closing. */
 const END_MS = 10_000;
+/**
+ * The socket stays open this long after the last reply. Closing it while the client is still sending could discard that
+ * reply.
+ */
 const LINGER_MS = 1_000;
 
 export class Connection implements Line {
   readonly address: string;
   readonly certificate: string | undefined;
-  /** All that is in memory for it. */
+  /** The memory that this connection's requests, replies and subscriptions use. */
   heldBytes = 0;
   isClosed = false;
   readonly #socket: Socket;
@@ -40,7 +52,7 @@ export class Connection implements Line {
   readonly #onHeld: () => void;
   readonly #reader = new RequestReader();
   readonly #waiting: Call[] = [];
-  /** In the order in which they are to be sent. */
+  /** One slot per reply, in sending order. A slot is empty until its command completes. */
   readonly #due: { reply: Reply | undefined }[] = [];
   #lane: Lane | undefined;
   #underWay = 0;
@@ -48,12 +60,15 @@ export class Connection implements Line {
   #callBytes = 0;
   #unreadBytes = 0;
   #readerBytes = 0;
-  /** Set when nothing more is read: what is sent behind the last reply. */
+  /**
+   * Set once no more requests are read. It is sent after the last reply, and is an empty string unless the client
+   * violated the protocol.
+   */
   #farewell: Reply | undefined;
   #isEnding = false;
   #isWoken = false;
 
-  /** @param onHeld - it holds more than before */
+  /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, shared: Shared, onHeld: () => void) {
     this.certificate = clientAt(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
@@ -73,7 +88,7 @@ export class Connection implements Line {
 
   push(message: Reply): void {
     if (this.#isEnding) return;
-    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.drop('it does not read its messages');
+    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.drop('the subscriber is not reading its messages');
     else this.#place()(message);
   }
 
@@ -119,7 +134,7 @@ export class Connection implements Line {
     this.#socket.once('close', () => timer.cancel());
   }
 
-  /** Behind all answers that have come together. */
+  /** Runs `#pump` on the next tick, so that replies which complete together are sent in one write. */
   #wake(): void {
     if (this.#isWoken) return;
     this.#isWoken = true;
@@ -129,6 +144,7 @@ export class Connection implements Line {
     });
   }
 
+  /** Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. */
   readonly #work = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
     this.#send();
@@ -145,7 +161,10 @@ export class Connection implements Line {
     this.#socket.end(this.#farewell ?? '', 'latin1');
   };
 
-  /** @returns true: there is no room or time for more */
+  /**
+   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full or the time slice is
+   * used up.
+   */
   #read(): boolean {
     try {
       while (this.#farewell === undefined) {
@@ -168,6 +187,7 @@ export class Connection implements Line {
     return false;
   }
 
+  /** Starts queued commands in order, until one of them has to wait. */
   #begin(): void {
     if (this.#lane === 'read' || this.#shared.pace.isSpent) return;
     let begun = 0;
@@ -211,7 +231,7 @@ export class Connection implements Line {
     }
   }
 
-  /** The next place among the replies. @returns how to fill it */
+  /** Reserves the next position in the reply order, and returns a function that fills it. */
   #place(): (reply: Reply) => void {
     const place: { reply: Reply | undefined } = { reply: undefined };
     this.#due.push(place);
@@ -249,7 +269,7 @@ export class Connection implements Line {
 
   #replyTo(error: unknown): Reply {
     const reply = errorReply(error);
-    if (reply === undefined) this.#shared.logger.error('a Redis command has met a defect in eraft', { error });
-    return reply ?? '-UNCERTAIN a defect in eraft: see the log of the node\r\n';
+    if (reply === undefined) this.#shared.logger.error('internal error in a Redis command', { error });
+    return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
   }
 }

@@ -1,4 +1,5 @@
-// Commands about keys. native/core/src/redis says what they mean; here is where their keys stand, and the ways around the log.
+// Commands on individual keys. native/core/src/redis implements their semantics. This file defines which arguments are
+// keys, and the fast paths that bypass that interpreter.
 import { EraftError } from '../base/errors.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { needOfKey } from '../kv/access/access.js';
@@ -8,10 +9,10 @@ import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 import { isPossibleKey } from './store.js';
 
-/** Of MGET and KEYS. */
+/** The size limit of replies such as those of MGET and KEYS. */
 const REPLY_BYTES_MAX = 64 * MiB;
 
-/** Of the keys of one DEL, each counted with 50 bytes at least. */
+/** The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes. */
 const DELETION_BYTES_MAX = 750_000;
 
 const FIRST = (words: Words): Words => words.slice(1, 2);
@@ -28,7 +29,7 @@ function writes(arity: number, keysOf = FIRST, right: 'read' | 'write' = 'write'
   };
 }
 
-/** A read that passes through the log, which alone knows the time. */
+/** A read that is executed through the Raft log, because only the state machine has the log time. */
 const asks = (arity: number): Command => writes(arity, FIRST, 'read');
 
 function reads(arity: number, run: (session: Session, words: Words) => Answer): Command {
@@ -47,7 +48,10 @@ const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
 
 export const GET = readsOne(valueReply);
 
-/** A GET that keeps its place among writes, by being one. */
+/**
+ * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the reply was
+ * omitted for its size, reads the key again and accepts the value only if it has not changed since.
+ */
 export async function getAmongWrites({ shared: { store }, resp3 }: Session, words: Words): Promise<Reply> {
   const result = await store.run({ commands: [words], keys: FIRST(words), resp3 }).catch((error) => {
     if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
@@ -56,7 +60,7 @@ export async function getAmongWrites({ shared: { store }, resp3 }: Session, word
   const entry = result && (await store.getEntry(wordAt(words, 1)));
   if (result !== undefined && entry !== undefined && entry.revision < result.revision)
     return valueReply(entry.value, resp3);
-  return refuse('TRYAGAIN the value was not read in its place among the writes of this connection');
+  return refuse('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
 }
 
 function set(session: Session, words: Words): Answer {
@@ -68,7 +72,7 @@ function set(session: Session, words: Words): Answer {
 const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
   EraftError.is(error) && codes.includes(error.code);
 
-/** All keys at one moment, as far as one answer holds them. */
+/** Reads the keys atomically if they fit into one request and response, and splits them in halves otherwise. */
 async function readEach(session: Session, keys: Words, found: (key: Buffer, value: Uint8Array) => void): Promise<void> {
   const read = async (some: Words): Promise<void> => {
     try {
@@ -88,7 +92,10 @@ async function readEach(session: Session, keys: Words, found: (key: Buffer, valu
   await read(keys.filter(isPossibleKey));
 }
 
-/** For a reply that takes many reads: counts what is held for it meanwhile. */
+/**
+ * Runs `build` for a reply that needs many reads. Each value passed to `encodeValue` counts against the connection's
+ * memory and REPLY_BYTES_MAX until `build` ends.
+ */
 export async function gathering(
   { line }: Session,
   gather: (keep: (bytes: Uint8Array) => Reply) => Promise<Reply>,
@@ -97,7 +104,7 @@ export async function gathering(
   try {
     return await gather((bytes) => {
       if (held > REPLY_BYTES_MAX || line.isClosed || isOver)
-        refuse(`ERR the reply would be larger than ${REPLY_BYTES_MAX} bytes: ask for less`);
+        refuse(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
       const reply = bulk(textOf(bytes));
       held += reply.length;
       line.hold(reply.length);
@@ -123,7 +130,10 @@ async function exists(session: Session, words: Words): Promise<Reply> {
   return integer(count);
 }
 
-/** At one moment, unless they are more than a transaction over several shards holds: then piece by piece. */
+/**
+ * Implements DEL. It is atomic unless the keys exceed the size of a cross-shard transaction, in which case they are
+ * deleted in chunks.
+ */
 async function remove(session: Session, words: Words): Promise<Reply> {
   const pieces: Buffer[][] = [];
   let room = 0;
@@ -140,7 +150,7 @@ async function remove(session: Session, words: Words): Promise<Reply> {
   for (const part of await Promise.allSettled(parts)) {
     if (part.status === 'fulfilled') count += integerIn(part.value);
     else if (parts.length === 1) throw part.reason;
-    else refuse(`UNCERTAIN some of the keys may have been deleted, but: ${part.reason.message}`);
+    else refuse(`UNCERTAIN some of the keys may have been deleted before this error: ${part.reason.message}`);
   }
   return integer(count);
 }

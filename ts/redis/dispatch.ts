@@ -1,4 +1,4 @@
-// Which command a request is, whether it may run, and how.
+// Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../base/errors.js';
 import { type Command, type Lane, wordAt } from './command.js';
 import { DATA, GET, getAmongWrites } from './data.js';
@@ -17,14 +17,14 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
 );
 const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
 const BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
-/** No limit refuses them: a transaction that its client takes for begun, or for ended, must be so. */
+/** Quotas never reject these commands, because client and server must agree on whether a transaction is open. */
 const FREE = new Set([...BEFORE_AUTH, 'multi', 'exec', 'discard']);
 const NO_NEEDS = (): [] => [];
 const OF_LISTENERS = new Set(['subscribe', 'psubscribe', 'unsubscribe', 'punsubscribe', 'ping', 'quit', 'reset']);
 
 export interface Call {
   readonly name: string;
-  /** undefined: there is no such command. */
+  /** Undefined if the command is unknown. */
   readonly command: Command | undefined;
   readonly words: Words;
 }
@@ -35,18 +35,23 @@ export function callOf(words: Words): Call {
   return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), words };
 }
 
-/** @param isAmongWrites - writes are under way, and others wait: as a read, a GET would hold these up for two round trips */
+/**
+ * Returns the ordering class in which a command runs, or undefined if it does not use the store now.
+ *
+ * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
+ *   read it would stall the pipeline for two round trips.
+ */
 export function laneOf({ transaction, shared }: Session, { command }: Call, isAmongWrites: boolean): Lane | undefined {
   if (command?.lane === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
   if (transaction.isWatching || transaction.isMixed) return 'alone';
   if (command.mayRunAgain && shared.store.hasMissedKeys) return 'alone';
   if (command === GET && isAmongWrites) return 'write';
-  // A message comes behind the writes that it may tell of. Within one shard the log sees to that.
+  // A message must follow the writes that it may announce. With a single shard, the log already guarantees that order.
   if (command.lane === 'publish' && shared.store.parts.shards.only !== undefined) return 'write';
   return command.lane;
 }
 
-/** @throws RedisError, EraftError */
+/** Validates and executes a command, and audits it if required. @throws RedisError, EraftError */
 export function answer(session: Session, call: Call, lane: Lane | undefined): Answer {
   const { transaction } = session;
   const { name, words } = call;
@@ -55,7 +60,8 @@ export function answer(session: Session, call: Call, lane: Lane | undefined): An
     command = admitted(session, call);
   } catch (error) {
     transaction.fail();
-    if (name === 'watch' && EraftError.is(error)) transaction.spoil(); // an EXEC may be on its way already
+    // a pipelined EXEC may follow, and must not run unguarded
+    if (name === 'watch' && EraftError.is(error)) transaction.spoil();
     throw error;
   }
   if (command.isAct !== true) return perform(session, command, words, lane);

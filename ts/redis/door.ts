@@ -1,9 +1,9 @@
-// ts/redis: the door for clients of Redis.
+// The Redis-compatible server. It accepts RESP2 and RESP3 on its own port, and turns commands into reads, writes and
+// watches on an in-process transport, like any other client. The semantics of data commands and scripts are implemented
+// in the state machine, in native/core/src/redis.
 //
-// In:   RESP2 and RESP3 on a port of its own. Out: reads, writes and watches over a LocalLink, like those of any client.
-// Not:  what a data command or a script does: native/core/src/redis says that, in the state machine.
-// May import: ts/client, ts/kv and below.
-// Start here, then connection.ts (order and limits), dispatch.ts (the commands). docs/redis.md is for users.
+// It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
+// dispatch.ts (the command table). docs/redis.md is the user documentation.
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { systemClock } from '../base/clock.js';
@@ -29,20 +29,29 @@ export type { RedisCounts, RedisService };
 const SCRIPTS_BYTES_MAX = 16 * MiB;
 const CURSORS_BYTES_MAX = 8 * MiB;
 const KEEP_ALIVE_MS = 60_000;
-/** With TLS, so many beyond the limit get far enough to hear of it. */
+/**
+ * With TLS, this many connections beyond the limit may complete the handshake, so that they can receive the error
+ * reply.
+ */
 const SURPLUS_MAX = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
-  /** What SENTINEL tells. Default: `listen`; for a wildcard, with the host that other clients are told. */
+  /**
+   * The address that SENTINEL commands report. It defaults to `listen`, with a wildcard host replaced by the node's
+   * advertised host.
+   */
   readonly advertise?: string | undefined;
 }
 
 export interface RedisDoorOptions extends RedisAddresses {
-  /** Until AUTH, where that is needed. */
+  /** The time allowed for a client to send AUTH, if authentication is required. */
   readonly handshakeMs: number;
   readonly connectionsMax: number;
-  /** Requests, replies and subscriptions of all connections. Beyond it, the one that holds most is closed. */
+  /**
+   * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
+   * connection that uses the most is closed.
+   */
   readonly heldBytesMax: number;
   readonly tls?: Tls | undefined;
   readonly drainMs: number;
@@ -78,7 +87,9 @@ export class RedisDoor {
     if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + SURPLUS_MAX;
   }
 
-  /** Until `serve`, clients hear LOADING. @throws the error of the operating system */
+  /**
+   * Binds the port. Clients get a LOADING error until `attach` is called. @throws The system error if binding fails.
+   */
   async listen(): Promise<void> {
     await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
@@ -94,7 +105,7 @@ export class RedisDoor {
     this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
   }
 
-  /** Where it listens. */
+  /** The listening address as host:port. */
   get address(): string {
     return this.#addressAt(this.#options.listen.host);
   }
@@ -125,11 +136,11 @@ export class RedisDoor {
     const redisAddress = advertise ?? this.#addressAt((told ?? listen).host);
     service.addToStatus((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
     this.#stopListening = service.onLeaderChange(() => {
-      sentinel.onLeaderChange().catch((error) => logger.warn('cannot tell Redis clients of the new leader', { error }));
+      sentinel.onLeaderChange().catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
     });
   }
 
-  /** Answers what is under way, for `drainMs` at most. */
+  /** Stops listening, and waits at most `drainMs` for commands in flight. */
   async close(): Promise<void> {
     this.#stopListening?.();
     this.#gate?.close();
@@ -149,7 +160,7 @@ export class RedisDoor {
   }
 
   #accept(socket: Socket): void {
-    socket.on('error', () => undefined); // it closes
+    socket.on('error', () => undefined); // 'close' follows and cleans up
     if (this.#shared === undefined || this.#connections.size >= this.#options.connectionsMax) {
       const why =
         this.#shared === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
@@ -168,7 +179,7 @@ export class RedisDoor {
   #makeRoom(): void {
     while (this.counts.heldBytes > this.#options.heldBytesMax) {
       const largest = [...this.#connections].reduce((a, b) => (b.heldBytes > a.heldBytes ? b : a));
-      largest.drop('all of them together hold too much memory, and this one holds most');
+      largest.drop('the memory limit for all Redis clients is exceeded, and this client uses the most');
     }
   }
 }

@@ -4,19 +4,25 @@ import type { Trail } from '../client/watches/cursor.js';
 import { beginTrails, follow } from '../client/watches/following.js';
 import type { HistoryParts, RawChange } from '../client/watches/history.js';
 
-/** Subscribers come and go quickly where each waits for one answer. */
+/**
+ * The feed keeps running this long after its last release, because request-reply clients subscribe and unsubscribe
+ * rapidly.
+ */
 const LINGER_MS = 10_000;
 
 export interface FeedReader {
-  /** Bit n: changes of kind n. */
+  /** A bit mask in which bit n selects changes of kind n. */
   readonly kinds: number;
-  /** The next one waits for it. */
+  /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;
-  /** Changes were missed. */
+  /** Called if the feed failed and may have missed changes. */
   onLost(error: unknown): void;
 }
 
-/** Some kinds of changes, of all shards. A history makes writes cost more, so it is followed only while somebody holds the feed. */
+/**
+ * Follows selected kinds of changes in all shards. Keeping a change log makes writes more expensive, so the feed is
+ * reference-counted and runs only while it is retained.
+ */
 export class Feed {
   readonly #parts: HistoryParts;
   readonly #reader: FeedReader;
@@ -43,7 +49,12 @@ export class Feed {
     if (--this.#holders === 0) this.#lingering = this.#parts.clock.after(LINGER_MS, () => this.#stop());
   }
 
-  /** For who holds it: all that is written after this resolves is told. @throws EraftError */
+  /**
+   * Starts the feed if necessary. Every change written after the promise resolves is delivered. The caller must have
+   * retained the feed.
+   *
+   * @throws EraftError if the shards' change logs cannot be opened.
+   */
   begun(): Promise<unknown> {
     if (this.#running === undefined) {
       const parts = this.#parts;

@@ -1,25 +1,29 @@
-// The patterns of KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and `\`. Scripts use native/core/src/redis/glob.rs.
+// Glob patterns for KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and `\`. Scripts use
+// native/core/src/redis/glob.rs instead.
 import { LIMITS } from '../base/limits.js';
 import { refuse } from './replies.js';
 
-/** Behind the first star: each of them may be compared with each byte of a key. */
+/**
+ * Limits the pattern's length from its first star on, because backtracking may compare that part with every byte of a
+ * key.
+ */
 const SEARCHED_BYTES_MAX = 256;
 
-/** @throws RedisError */
+/** Returns `pattern`. @throws RedisError if it is too long. */
 export function demandPattern(pattern: string): string {
   const star = pattern.indexOf('*');
   if (pattern.length <= LIMITS.keyBytesMax && (star < 0 || pattern.length - star <= SEARCHED_BYTES_MAX)) return pattern;
   return refuse(
-    `ERR a pattern has at most ${LIMITS.keyBytesMax} bytes, ${SEARCHED_BYTES_MAX} of them from its first * on`,
+    `ERR a pattern may have at most ${LIMITS.keyBytesMax} bytes, and at most ${SEARCHED_BYTES_MAX} from its first * on`,
   );
 }
 
-/** What all its matches begin with. */
+/** Returns the part before the first special character, which is a prefix of every match. */
 export function prefixOf(pattern: string): string {
   return pattern.slice(0, pattern.search(/[*?[\\]|$/));
 }
 
-/** Only the last star is ever tried again. */
+/** Backtracks only to the most recent star, so the time is at most the product of both lengths. */
 export function matches(pattern: string, text: string): boolean {
   let [place, behindStar, tried] = [0, -1, 0];
   for (let at = 0; at < text.length; ) {
@@ -39,7 +43,10 @@ export function matches(pattern: string, text: string): boolean {
   return place >= pattern.length;
 }
 
-/** The place behind the item, if that takes the byte; else -1. */
+/**
+ * Matches one pattern item (a literal, `?` or a class) against `byte`. Returns the index after the item, or -1 on a
+ * mismatch.
+ */
 function step(pattern: string, place: number, byte: string): number {
   const plain = (at: number): number => (pattern[at] === '\\' && at + 1 < pattern.length ? at + 1 : at);
   if (pattern[place] === '?') return place + 1;

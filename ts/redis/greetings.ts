@@ -1,4 +1,4 @@
-// Commands about the connection and the server: what clients say before their work.
+// Connection and server commands, such as HELLO, AUTH, CLIENT, CONFIG and INFO.
 import { VERSION } from '../base/version.js';
 import { ADMIN, OBSERVE } from '../kv/access/access.js';
 import type { Command, Commands } from './command.js';
@@ -21,10 +21,10 @@ import {
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** Clients choose their commands by it. */
+/** The version reported to clients, which use it to decide which commands they can send. */
 const REDIS_VERSION = '7.2.0';
 const EVENTS = 'notify-keyspace-events';
-/** What tools ask for, in the words of Redis. */
+/** Redis settings that tools query with CONFIG GET, with the values that best describe eraft. */
 const SETTINGS = {
   appendonly: 'yes',
   appendfsync: 'always',
@@ -36,7 +36,7 @@ const SETTINGS = {
 
 export const NO_AUTH = 'NOAUTH Authentication required.';
 
-/** A command that answers OK. */
+/** Defines a command that replies OK unless `run` throws. */
 function does(arity: number, run: (session: Session, words: Words) => void): Command {
   return {
     arity,
@@ -47,7 +47,7 @@ function does(arity: number, run: (session: Session, words: Words) => void): Com
   };
 }
 
-/** @param given - a secret, or a user and a secret */
+/** @param credentials - Either a token, or a user name and a token. */
 function authenticate(session: Session, given: Words): void {
   if (given.length > 2) refuse(SYNTAX);
   const [secret = '', user = 'default'] = given.map(String).reverse();
@@ -59,7 +59,7 @@ function authenticate(session: Session, given: Words): void {
 
 function describe({ about }: Session, what: keyof Session['about'], word: Buffer | undefined): void {
   if (!/^[!-~]{0,256}$/.test(textOf(word)))
-    refuse('ERR Client names cannot contain spaces, newlines or special characters, nor more than 256.');
+    refuse('ERR Client names cannot contain spaces, newlines or special characters, and are limited to 256 bytes.');
   about[what] = textOf(word);
 }
 
@@ -92,11 +92,15 @@ function ping({ onlyListens }: Session, words: Words): Reply {
   return words.length === 1 ? '+PONG\r\n' : bulk(textOf(words[1]));
 }
 
+/** Encodes text as a verbatim string in RESP3, and as a bulk string in RESP2. */
 function prose({ resp3 }: Session, text: string): Reply {
   return resp3 ? `=${text.length + 4}\r\ntxt:${text}\r\n` : bulk(text);
 }
 
-/** Clients ask before anything else, so everybody gets an answer. The numbers are for those who may observe. */
+/**
+ * INFO requires no permission, because clients send it when they connect. The statistics require the observe
+ * permission.
+ */
 function info(session: Session, words: Words): Reply {
   const { counts, service } = session.shared;
   const numbers = {

@@ -1,15 +1,15 @@
-// What a change is called in keyspace notifications, and `notify-keyspace-events`.
+// Translates changes to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import type { RawChange } from '../client/watches/history.js';
 import { CHANGE } from '../proto/change-frames.js';
 import { refuse, textOf } from './replies.js';
 
-/** Each with the letter of its class in front. */
+/** Each event name is prefixed with the letter of its class in `notify-keyspace-events`. */
 const BY_KIND: Readonly<Record<number, string[]>> = {
   [CHANGE.put]: ['$set'],
   [CHANGE.delete]: ['gdel'],
   [CHANGE.touch]: ['gexpire'],
 };
-/** `Event` in native/core/src/redis/mod.rs. */
+/** The numbers are the values of `Event` in native/core/src/redis/mod.rs. */
 const BY_CAUSE: Readonly<Record<number, string[]>> = {
   1: ['xexpired'],
   2: ['$set', 'gexpire'],
@@ -29,7 +29,11 @@ export const KEY_CHANGES = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHAN
 export const EVENT_PREFIX = '__key';
 
 export class KeyspaceEvents {
-  /** Until then everything is told, to those who ask for it by name: so a client that goes on at another node misses no setting. */
+  /**
+   * False until CONFIG SET is used on this node. Until then all events are enabled, but only for subscriptions that
+   * start with `__`. A client that fails over to another node therefore keeps its notifications without repeating the
+   * setting.
+   */
   isConfigured = false;
   #letters = `${CLASSES}KE`;
 
@@ -37,12 +41,12 @@ export class KeyspaceEvents {
     return this.#letters.replace(CLASSES, 'A');
   }
 
-  /** @throws RedisError */
+  /** Applies a value of `notify-keyspace-events`. @throws RedisError if it contains an unknown flag. */
   configure(setting: string): void {
     const given = new Set(setting);
     if (given.delete('A')) for (const letter of CLASSES) given.add(letter);
     const known = LETTERS.filter((letter) => given.has(letter));
-    if (known.length < given.size) refuse(`ERR CONFIG SET failed: the classes of events are A${LETTERS.join('')}`);
+    if (known.length < given.size) refuse(`ERR CONFIG SET failed: the valid event flags are A${LETTERS.join('')}`);
     this.#letters = known.join('');
     this.isConfigured = true;
   }

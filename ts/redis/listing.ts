@@ -1,4 +1,4 @@
-// Commands about all keys, over all shards.
+// Commands on the whole key space, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
@@ -17,7 +17,7 @@ const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 const FLUSH_KEYS = 10_000;
 
-/** The keys that may match, in order. */
+/** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* pagesOf({ shared, line }: Session, pattern: string, o: { gt?: Buffer; limit?: number } = {}) {
   const prefix = fromLatin1(prefixOf(demandPattern(pattern)));
   for await (const page of shared.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...o }).pages()) {
@@ -55,8 +55,8 @@ function scanOptions(words: Words): { pattern: string; limit: number; type: stri
 }
 
 /**
- * Clients take a cursor for a number, so it only names a key that this node remembers. With one that it does not know, the scan
- * begins anew: SCAN may tell a key twice, and must miss none.
+ * Redis clients require a numeric cursor, so it is a random id under which this node caches the last key. An unknown
+ * cursor restarts the scan, which is allowed because SCAN may return a key twice but must not miss one.
  */
 function scan(session: Session, words: Words): Promise<Reply> {
   return gathering(session, async (keep) => {
@@ -88,7 +88,7 @@ async function flush({ shared }: Session, words: Words): Promise<Reply> {
   const hasMore = async (): Promise<boolean> =>
     (await shared.store.deleteRange({ gte: '', limit: FLUSH_KEYS })).count === FLUSH_KEYS;
   const inPart = (cause: Error): never => {
-    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted, then: ${cause.message}`, { cause });
+    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, { cause });
   };
   for (let goesOn = await hasMore(); goesOn; ) goesOn = await hasMore().catch(inPart);
   return OK;

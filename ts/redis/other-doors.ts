@@ -1,12 +1,12 @@
-// The Redis doors of a cluster. Each node tells of its own in its status.
+// Finds the cluster's Redis listeners. Each node publishes the address of its own in its status.
 import { type HostPort, hostPortOf } from '../transport/address.js';
 import type { RedisService } from './service.js';
 
-/** Clients give a sentinel little time. */
+/** Short, because Redis clients use short timeouts for Sentinel requests. */
 const STATUS_MS = 500;
 
 export interface DoorStatus {
-  /** Where Redis clients reach it. */
+  /** The address that the node advertises to Redis clients. */
   readonly redisAddress: string;
   readonly hasRedisSubscribers: boolean;
 }
@@ -15,12 +15,12 @@ export interface KnownDoor extends HostPort {
   readonly node: number;
   readonly isOwn: boolean;
   readonly leads: boolean;
-  /** It knows a leader. */
+  /** True if the node has a known leader. */
   readonly isLed: boolean;
   readonly hasSubscribers: boolean;
 }
 
-/** Those that answer now, this one included. */
+/** Returns the nodes that have a Redis listener and respond in time, including this one. */
 export async function doorsOf(service: RedisService): Promise<KnownDoor[]> {
   const { replicas, leader } = await service.clusterStatus(STATUS_MS);
   return replicas.flatMap(({ id: node, redisAddress, hasRedisSubscribers, leader: its }) => {

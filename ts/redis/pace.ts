@@ -2,11 +2,17 @@ import type { Clock } from '../base/clock.js';
 
 const SLICE_MS = 4;
 
-/** The share of a door in each turn of the event loop, which also sends the heartbeats. Work of a size that clients choose asks here. */
+/**
+ * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. All work
+ * whose size clients control must go through it.
+ */
 export class Pace {
   readonly #clock: Clock;
   readonly #waiting = new Set<() => void>();
-  /** Of this turn's slice; undefined until somebody asks. */
+  /**
+   * The end of the current time slice. The slice starts when `isExhausted` is first read, and this is undefined until
+   * then.
+   */
   #end: number | undefined;
   #isAwaited = false;
 
@@ -21,18 +27,18 @@ export class Pace {
     return now > this.#end;
   }
 
-  /** Calls it once, in a slice of those that wait, behind the others. */
+  /** Runs `work` once in a later time slice, in FIFO order. */
   later(work: () => void): void {
     this.#waiting.add(work);
     this.#awaitTurn();
   }
 
-  /** Resolves when there is time for a small piece of work. */
+  /** Resolves when the time slice has room for a small piece of work. */
   room(): Promise<void> {
     return this.isSpent ? new Promise((resolve) => this.later(resolve)) : Promise.resolve();
   }
 
-  /** In as many slices as it takes. @param visit - does not throw */
+  /** Visits all items, using as many time slices as necessary. `visit` must not throw. */
   each<T>(items: IterableIterator<T>, visit: (item: T) => void): Promise<void> {
     return new Promise((resolve) => {
       let next = items.next();

@@ -1,4 +1,4 @@
-// The commands of publishers and subscribers. For access, a channel counts as the key of that name.
+// The pub/sub commands. For authorization, a channel is treated as the key with the same name.
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { rangeOf } from '../client/range.js';
@@ -9,10 +9,13 @@ import { demandPattern, matches, prefixOf } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
 
 const KEYSPACE = '__keyspace@0__:';
-/** Nothing is ever sent to a longer one. */
+/** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
 const CHANNEL_BYTES_MAX = KEYSPACE.length + LIMITS.keyBytesMax;
 
-/** The events of a key are for who may read it. Channels of one kind of event tell of all keys. */
+/**
+ * A key's `__keyspace` channel requires read access to that key. `__keyevent` channels reveal all keys, so they require
+ * read access to all of them.
+ */
 function needsOfSubscription(kind: Kind, name: string): Need[] {
   if (OF_SENTINEL.test(name)) return [];
   if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();

@@ -1,6 +1,6 @@
 const ENTRY_BYTES = 256;
 
-/** Bytes by name. What was not used for longest gives way. */
+/** A size-limited map from names to bytes that evicts the least recently used entries. */
 export class Recent {
   readonly #entries = new Map<string, Buffer>();
   readonly #bytesMax: number;
@@ -16,7 +16,7 @@ export class Recent {
     return found;
   }
 
-  /** Keeps a copy, unless the name is known. */
+  /** Stores a copy of `bytes`, unless `name` is already present. */
   add(name: string, bytes: Uint8Array): void {
     if (this.get(name) !== undefined) return;
     this.#entries.set(name, Buffer.from(new Uint8Array(bytes).buffer));

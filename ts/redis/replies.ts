@@ -1,8 +1,9 @@
-// Replies as they are sent. In this room, bytes that are compared or sent are strings with one character for each byte.
+// Encodes RESP replies. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per
+// byte.
 import { toLatin1 } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 
-/** RESP. */
+/** A RESP-encoded reply. */
 export type Reply = string;
 export type Answer = Reply | Promise<Reply>;
 
@@ -12,7 +13,7 @@ export function textOf(bytes: Uint8Array | undefined): string {
   return bytes === undefined ? '' : toLatin1(bytes);
 }
 
-/** Of a command or an option. */
+/** Returns the first 128 bytes of a command or option name in lower case. */
 export const nameOf = (word: Buffer | undefined): string => word?.toString('latin1', 0, 128).toLowerCase() ?? '';
 
 export const integer = (number: number): Reply => `:${number}\r\n`;
@@ -28,7 +29,10 @@ export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Re
   return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
 }
 
-/** Its message begins with a word in capitals, by which clients tell errors apart. */
+/**
+ * An error that is sent to the client as is. Its message starts with an upper-case code, such as ERR, that clients
+ * match on.
+ */
 export class RedisError extends Error {}
 
 export function refuse(why: string): never {
@@ -46,7 +50,7 @@ export function parseInteger(word: Buffer | undefined): number {
   return /^(0|-?[1-9]\d{0,18})$/.test(text) ? Number(text) : refuse('ERR value is not an integer or out of range');
 }
 
-/** undefined: it is a defect, and no answer. */
+/** Encodes a RedisError or EraftError as a reply. Returns undefined for any other exception, which indicates a bug. */
 export function errorReply(error: unknown): Reply | undefined {
   const line = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
   if (error instanceof RedisError) return line(error.message);
@@ -60,7 +64,7 @@ function prefixOf({ code, outcome, retryable }: EraftError): string {
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
 
-/** Errors become replies. */
+/** Calls `run` and converts a RedisError or EraftError to an error reply. Other exceptions propagate. */
 export async function settled(answer: () => Answer): Promise<Reply> {
   try {
     return await answer();

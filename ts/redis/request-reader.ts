@@ -1,18 +1,19 @@
-// From the bytes of a connection to requests.
+// Splits the bytes of a connection into requests.
 //
-// redis-parser decodes them. It was made for replies, and believes every length and depth. So it gets only whole requests whose
-// lengths were checked here. Inline commands, which people type, are no RESP.
+// redis-parser does the decoding, but it was designed for replies and trusts every length and nesting depth. It is
+// therefore given only complete requests whose lengths were validated here. Inline commands, as typed in telnet, are
+// parsed here.
 
 import Parser from 'redis-parser';
 import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 import { refuse } from './replies.js';
 
-/** A command and its arguments. None: the request was too large, and was passed over. */
+/** A command name and its arguments. An empty array stands for a request that was skipped because it was too large. */
 export type Words = readonly Buffer[];
 
 export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
-/** What Redis takes for a length at all. */
+/** The largest lengths that Redis accepts. Larger ones are protocol errors. */
 const WORDS_MAX = 2 ** 31 - 1;
 const WORD_BYTES_MAX = 512 * MiB;
 const LINE_BYTES_MAX = 64 * KiB;
@@ -22,13 +23,19 @@ const NOTHING = Buffer.alloc(0);
 
 export class RequestReader {
   readonly #parser: Parser;
-  /** What is not read yet ends where `#room` begins. Bytes are never overwritten: words are views of them. */
+  /**
+   * The received bytes, followed in memory by `#spareCapacity` unused ones. They are never overwritten, because parsed
+   * arguments point into them.
+   */
   #bytes: Buffer = NOTHING;
   #room = 0;
-  /** Where the request begins, and how far it is checked. That may be beyond what has come. */
+  /**
+   * The offsets at which the current request starts, and up to which it is validated. The latter may lie beyond the
+   * received bytes.
+   */
   #start = 0;
   #at = 0;
-  /** Of the request; undefined before its first line. */
+  /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
   #wordsLeft: number | undefined;
   #isTooLarge = false;
   #words: Words = [];
@@ -64,7 +71,11 @@ export class RequestReader {
     this.#at -= from;
   }
 
-  /** undefined: no further one is whole. @throws RedisError when it is not the protocol: nothing more can be read then */
+  /**
+   * Returns the next request, or undefined if it is not yet complete.
+   *
+   * @throws RedisError on a protocol violation, after which the reader is unusable.
+   */
   next(): Words | undefined {
     while (this.#wordsLeft === undefined) {
       if (this.#start === this.#bytes.length) {
@@ -103,7 +114,7 @@ export class RequestReader {
     return words;
   }
 
-  /** Passes a line with a number behind its first byte. */
+  /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
   #length(what: string, least: number, most: number): number | undefined {
     const bytes = this.#bytes;
     const isNegative = least < 0 && bytes[this.#at + 1] === MINUS;
@@ -129,7 +140,7 @@ export class RequestReader {
     const line = this.#bytes.toString('latin1', this.#start, end);
     this.#start = this.#at;
     if (line.length === 0) return [];
-    // A web page can make a browser send commands as the body of a request.
+    // Reject HTTP, because a web page could make a browser send Redis commands in the body of a request.
     if (/^(post|host:) /i.test(line)) broken('this port speaks the Redis protocol, not HTTP');
     return Array.from(line.matchAll(WORD), unquoted).map(fromLatin1);
   }
@@ -150,7 +161,7 @@ function broken(why: string): never {
   return refuse(`ERR Protocol error: ${why}`);
 }
 
-/** What keeping them costs, about. */
+/** Estimates the memory that the arguments occupy. */
 export function weightOf(words: Words): number {
   let bytes = 0;
   for (const word of words) bytes += 128 + word.length;

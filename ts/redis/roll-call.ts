@@ -1,4 +1,5 @@
-// PUBSUB NUMSUB over all nodes: socket.io waits for as many servers as it tells. Question and answers are messages themselves.
+// Computes PUBSUB NUMSUB across all nodes. socket.io needs the cluster-wide count, because it waits for that many
+// servers to respond. The query and its responses are themselves pub/sub messages.
 
 import { randomUUID } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
@@ -8,12 +9,15 @@ import { refuse } from './replies.js';
 import type { RedisService } from './service.js';
 import type { RedisStore } from './store.js';
 
-/** Its messages: `ask ID CHANNEL…`, the channels in hex, and `tell ID NODE COUNT…`. */
+/**
+ * The internal channel. A query is `ask ID CHANNEL…`, with the channels in hex, and a response is `tell ID NODE
+ * COUNT…`.
+ */
 export const ROLL_CALL = '\0eraft:numsub';
-/** A node that has not answered by then is not counted. */
+/** A node that does not respond within this time is left out of the count. */
 const WAIT_MS = 2_000;
 const CHANNELS_MAX = 10_000;
-const TOO_MANY = 'ERR too many channels: ask for fewer';
+const TOO_MANY = 'ERR too many channels; request fewer';
 
 export class RollCall {
   readonly #service: RedisService;
@@ -59,11 +63,12 @@ export class RollCall {
   }
 
   hear(message: string): void {
-    const [what, id = '', ...rest] = message.split(' ', 3 + CHANNELS_MAX); // clients can publish here, too
+    // untrusted: clients can publish to this channel
+    const [what, id = '', ...rest] = message.split(' ', 3 + CHANNELS_MAX);
     if (what === 'tell') this.#open.get(id)?.(rest.map(Number));
     if (what !== 'ask' || this.#open.has(id)) return;
     const counts = rest.map((channel) => this.#countHere(Buffer.from(channel, 'hex').toString('latin1')));
-    this.#say(['tell', id, this.#service.replica, ...counts]).catch(() => undefined); // who has asked waits no longer than WAIT_MS
+    this.#say(['tell', id, this.#service.replica, ...counts]).catch(() => undefined); // the querying node times out
   }
 
   async #say(words: readonly (string | number)[]): Promise<void> {

@@ -1,5 +1,6 @@
-// EVAL and its relatives. The log gets the source each time, so no replica ever lacks a script. Names are known to the node that was
-// told them; another one says NOSCRIPT, and clients send the source again, as after a failover of Redis.
+// EVAL, EVALSHA and SCRIPT. Every call writes the script's source to the log, so no replica can lack a script. The
+// SHA-1 cache is local to each node. Another node replies NOSCRIPT, and the client resends the source, as after a Redis
+// failover.
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
@@ -9,7 +10,7 @@ import { array, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** At once, before it is compiled: an EVALSHA may be right behind. */
+/** Caches the source immediately, before it is compiled, because a pipelined EVALSHA may follow. */
 function remember({ shared }: Session, source: Buffer): Buffer {
   shared.scripts.add(createHash('sha1').update(source).digest('hex'), source);
   return source;

@@ -1,12 +1,12 @@
-// Every node is a sentinel, too: that is how Redis clients find another node when theirs is gone. Any node serves every command, so a
-// late answer costs a hop and no data.
+// Every node also acts as a Redis Sentinel, which lets clients find another node when theirs fails. Any node serves
+// every command, so reporting a stale master costs an extra hop but loses no data.
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
 import { doorsOf, type KnownDoor } from './other-doors.js';
 import { array, bulk, map, type Reply, refuse } from './replies.js';
 import type { RedisService } from './service.js';
 
-/** Clients may call the master as they like. So many names are told of a new one. */
+/** Clients may use any master name. `+switch-master` is published for at most this many names. */
 const NAMES_MAX = 16;
 const NAME_BYTES_MAX = 128;
 
@@ -19,7 +19,7 @@ interface View {
 export class Sentinel {
   readonly #service: RedisService;
   readonly #broker: Broker;
-  /** The master that each name had when it was first asked for, or at the last change. */
+  /** The master that was last announced, or first reported, under each name. */
   readonly #told = new Map<string, KnownDoor>();
 
   constructor(service: RedisService, broker: Broker) {
@@ -27,10 +27,13 @@ export class Sentinel {
     this.#broker = broker;
   }
 
-  /** @throws RedisError without a leader: the client asks another node then, as this one may be cut off */
+  /**
+   * @throws RedisError if there is no leader. This node may be partitioned, and the error makes the client try another
+   *   one.
+   */
   async view(name: string): Promise<View> {
     const doors = await doorsOf(this.#service);
-    const master = masterAmong(doors) ?? refuse('TRYAGAIN this node knows no leader');
+    const master = masterAmong(doors) ?? refuse('TRYAGAIN this node has no known leader');
     if (!this.#told.has(name) && this.#told.size < NAMES_MAX) this.#told.set(name, master);
     return { name, master, others: doors.filter(({ isOwn }) => !isOwn) };
   }
@@ -47,7 +50,7 @@ export class Sentinel {
   }
 }
 
-/** The leader may have no such door. */
+/** Prefers the leader. If it has no Redis listener, picks any node that has a leader. */
 function masterAmong(doors: readonly KnownDoor[]): KnownDoor | undefined {
   return doors.find(({ leads }) => leads) ?? doors.find(({ isLed }) => isLed);
 }
@@ -76,7 +79,7 @@ function tells(arity: number, reply: (view: View, resp3: boolean) => Reply): Com
   };
 }
 
-/** Each node calls itself a master, so none is offered as a replica. */
+/** Every node reports the master role, so none is listed as a Redis replica. */
 const NO_REPLICAS: Command = { arity: 3, run: () => array([]) };
 
 export const SENTINEL: Commands = {

@@ -1,13 +1,13 @@
-// What the door needs of its node, and what it tells it.
+// The interface through which the Redis server uses its node, and the statistics that it exports.
 import type { FrameService } from '../client/local-link.js';
 import type { Access } from '../kv/access/access.js';
 import type { ClusterStatus } from '../kv/status/status.js';
 
-/** The part of KvService that the door uses. */
+/** The part of KvService that the Redis server uses. */
 export interface RedisService extends FrameService {
   readonly replica: number;
   readonly access: Access;
-  /** Where clients reach this replica by its own protocol. */
+  /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address: string };
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   addToStatus(fields: () => object): void;
@@ -17,7 +17,7 @@ export interface RedisService extends FrameService {
 export interface RedisCounts {
   connections: number;
   opened: number;
-  /** Connections that were refused or closed, for a limit. */
+  /** Connections that were rejected or closed because of a limit. */
   dropped: number;
   commands: number;
   errors: number;

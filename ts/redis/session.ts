@@ -1,4 +1,4 @@
-// What commands work with: the state of one connection, and what all connections of a door share.
+// The state that commands use: a Session for each connection, and one RedisContext that all connections share.
 
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -20,8 +20,9 @@ export interface Shared {
   readonly store: RedisStore;
   readonly broker: Broker;
   readonly sentinel: Sentinel;
-  /** Sources by their SHA-1, and last keys by cursor. */
+  /** Maps SHA-1 digests to script sources. */
   readonly scripts: Recent;
+  /** Maps SCAN cursors to the last key that was returned. */
   readonly cursors: Recent;
   readonly sessions: Set<Session>;
   readonly strangers: Strangers;
@@ -31,19 +32,19 @@ export interface Shared {
   readonly logger: Logger;
 }
 
-/** The connection, as far as commands see it. */
+/** The operations on a connection that commands may use. */
 export interface Line {
   readonly address: string;
   /** The common name of the client's verified certificate. */
   readonly certificate: string | undefined;
   readonly isClosed: boolean;
-  /** Sends something that nobody has asked for, behind the replies that are due. */
+  /** Sends an out-of-band message after the replies that are already pending. */
   push(message: Reply): void;
-  /** Counts memory that a command holds, or gives back. */
+  /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
   hold(bytes: number): void;
-  /** Answers what is under way, and closes. */
+  /** Closes the connection after replying to the commands in flight. */
   end(): void;
-  /** Closes at once. */
+  /** Closes the connection immediately. */
   destroy(): void;
 }
 
@@ -54,10 +55,10 @@ export class Session {
   readonly transaction = new Transaction(this);
   readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
   readonly about = { name: '', 'lib-name': '', 'lib-ver': '' };
-  /** The last SUBSCRIBE. Never rejects. */
+  /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   subscribing: Promise<unknown> = Promise.resolve();
   resp3 = false;
-  /** undefined: AUTH comes first. */
+  /** Undefined until the client has authenticated. */
   caller: Caller | undefined;
 
   constructor(shared: Shared, line: Line, id: number) {
@@ -71,7 +72,10 @@ export class Session {
     return this.subscribed.channel.size + this.subscribed.pattern.size;
   }
 
-  /** In RESP2 a message looks like a reply, so who subscribes can do little else. */
+  /**
+   * True for a RESP2 client with subscriptions. It may run only a few commands, because messages look like replies in
+   * RESP2.
+   */
   get onlyListens(): boolean {
     return !this.resp3 && this.subscriptions > 0;
   }
@@ -88,7 +92,7 @@ export class Session {
     if (refusal !== undefined) this.shared.strangers.add(this.line);
   }
 
-  /** @returns why it stays who it was */
+  /** Changes the session's user. On failure, returns the error and keeps the previous user. */
   logIn(credentials: Credentials | undefined): EraftError | undefined {
     const { shared, line, caller: before } = this;
     const visitor = { door: 'redis', from: { remote: line.address }, credentials, dismiss: () => line.end() } as const;
@@ -104,7 +108,7 @@ export class Session {
     return undefined;
   }
 
-  /** Has the state machine run one command. */
+  /** Executes one command in the state machine, through the Raft log. */
   async log(logged: Logged): Promise<Reply> {
     const { words, keys, fence } = logged;
     const watched = this.transaction.watchedAmong(keys);

@@ -1,4 +1,5 @@
-// The store as this door uses it: `KeyValue`, and requests that the state machine interprets (native/core/src/store/redis.rs).
+// The Redis server's access to the store: the `KeyValue` API, plus requests that the state machine interprets
+// (native/core/src/store/redis.rs).
 import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS } from '../base/limits.js';
 import { codecOf } from '../client/codec.js';
@@ -12,21 +13,21 @@ import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, FIRST_KEY } from '../proto
 import { type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
 
-/** Commands that run as one. */
+/** Commands that the state machine executes atomically. */
 export interface Request {
   readonly commands: readonly Words[];
-  /** They choose the shards; without any it is the first one. */
+  /** The keys that determine the shards. Without keys, the request runs in the first shard. */
   readonly keys: Words;
   readonly resp3: boolean;
-  /** Keys, each with what WATCH has told of it. */
+  /** Watched keys, each with the version stamp that WATCH returned. */
   readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
-  /** Nothing runs if one of them has changed. */
+  /** If true, no command runs if a watched key has changed. */
   readonly ifUnchanged?: boolean;
-  /** All is undone if one of them reaches beyond it. */
+  /** The whole request is rolled back if a command accesses a key outside this scope. */
   readonly fence?: Fence | undefined;
 }
 
-/** A request runs again for each key that it misses. */
+/** Limited, because a request is retried once for each undeclared key in another shard. */
 const UNNAMED_KEYS_MAX = 64;
 const NAMED_KEYS_MAX = 16_000;
 
@@ -47,21 +48,26 @@ export class Result {
     return this.#ending === ENDING.watchedKeyChanged;
   }
 
-  /** Nothing was changed: a script has reached for this key, which it has not named and which is elsewhere. */
+  /**
+   * An undeclared key in another shard that a script tried to access, or undefined. If it is set, nothing was changed.
+   */
   get missingKey(): Buffer | undefined {
     return this.#ending === ENDING.keyMissing ? Buffer.from(this.#bytes ?? FIRST_KEY) : undefined;
   }
 
-  /** The replies of a whole batch share one frame. */
+  /** True if the replies were omitted, because the results of the whole batch must fit into one frame. */
   get isLeftOut(): boolean {
     return this.#bytes === undefined;
   }
 
-  /** @throws RedisError, EraftError */
+  /**
+   * Returns one reply per command. @throws RedisError if the request was rolled back; EraftError if the replies were
+   * omitted.
+   */
   replies(): Reply[] {
     if (this.#ending === ENDING.undone) refuse(textOf(this.#bytes) || 'ERR nothing was changed');
     if (this.#bytes === undefined)
-      throw appliedWithoutResult(this.revision, 'its reply did not fit beside those of others');
+      throw appliedWithoutResult(this.revision, 'its reply did not fit into the response of its batch');
     const list = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length);
     const replies: Reply[] = [];
     for (let at = 0; at < list.length; at += 4 + list.readUInt32LE(at))
@@ -79,27 +85,31 @@ const SHAPE: WriteShape = {
   },
 };
 
-/** Others are never there, and cannot be written. */
+/** Returns false for empty and oversized keys. They never exist and cannot be written. */
 export function isPossibleKey(key: Buffer): boolean {
   return key.length > 0 && key.length <= LIMITS.keyBytesMax;
 }
 
 export class RedisStore extends LinkedKeyValue {
   readonly parts: ViewParts = LinkedKeyValue.partsOf(this);
-  /** Some script does not name its keys, and was run again. */
+  /** True once a script has been retried because it used an undeclared key. */
   hasMissedKeys = false;
-  /** The last one of each script. */
+  /** The most recent pending retry of each script, by source. */
   readonly #reruns = new Map<string, Promise<Result>>();
 
-  /** A write like any other: once, and in its place among those to its shard. */
+  /**
+   * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
+   * script needs undeclared keys in other shards, it is retried with those keys added.
+   */
   async run(request: Request): Promise<Result> {
-    const time = Date.now(); // the same for each run: a script may make keys of it
+    const time = Date.now(); // constant across retries, because a script may derive keys from the time
     const result = await this.#runOnce(request, [], time);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#demandAllNamed(request);
     this.hasMissedKeys = true;
-    // One after the other: a script that counts to find its keys would find new ones each time.
+    // Serialize the retries of one script. If it derives keys from a counter, concurrent runs would keep changing the
+    // keys that it needs.
     const { clock, timeoutMs } = this.parts;
     const until = clock.now() + timeoutMs;
     const script = textOf(request.commands[0]?.[1]);
@@ -113,7 +123,7 @@ export class RedisStore extends LinkedKeyValue {
     while (found.length <= UNNAMED_KEYS_MAX) {
       if (this.parts.clock.now() > until)
         refuse(
-          'TRYAGAIN keys of other shards were not found in time; nothing was changed. Pass the keys of a script in KEYS',
+          'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
       const result = await this.#runOnce(request, found, time);
       const { missingKey } = result;
@@ -121,16 +131,16 @@ export class RedisStore extends LinkedKeyValue {
       found.unshift(missingKey);
     }
     return refuse(
-      `CROSSSLOT more than ${UNNAMED_KEYS_MAX} keys of other shards were not named, or were too many to be named; nothing was changed. Pass the keys of a script in KEYS, at most ${NAMED_KEYS_MAX}`,
+      `CROSSSLOT the script uses more than ${UNNAMED_KEYS_MAX} undeclared keys in other shards, or declares too many keys; nothing was changed. Pass all keys in KEYS, at most ${NAMED_KEYS_MAX}`,
     );
   }
 
-  /** Keys that are too many to be named have to be in one shard. */
+  /** Throws if the request has more keys than can be declared, unless they are all in one shard. */
   #demandAllNamed({ keys }: Request): void {
     if (keys.length <= NAMED_KEYS_MAX) return;
     const groups = new Set(keys.filter(isPossibleKey).map((key) => this.parts.shards.of(key).group));
     if (groups.size > 1 && new Set(keys.map(textOf)).size > NAMED_KEYS_MAX)
-      refuse(`CROSSSLOT more than ${NAMED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer at once`);
+      refuse(`CROSSSLOT more than ${NAMED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`);
   }
 
   #runOnce(request: Request, found: Words, time: number): Promise<Result> {
@@ -143,7 +153,10 @@ export class RedisStore extends LinkedKeyValue {
   }
 }
 
-/** It runs in the shard of the key that it has missed last, which is likely to have more such; else in that of its greatest one. */
+/**
+ * Encodes a request as one `redis` command, followed by its watched and declared keys. It runs in the shard of the most
+ * recently discovered key, which probably has further undeclared keys, or else in the shard of its greatest key.
+ */
 function encode(
   { commands, keys, resp3, watched = [], ifUnchanged, fence }: Request,
   found: Words,
@@ -159,7 +172,10 @@ function encode(
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: time }, ...parts];
 }
 
-/** Each once, descending. Of more than a batch holds the greatest and the least: one shard that has these has all. */
+/**
+ * Returns the distinct keys in descending order. If they do not fit into a batch, returns only the greatest and the
+ * least, since a shard that has both has all keys between them.
+ */
 function namedOf(keys: Words, parts: number, valueBytes: number): Words {
   const sorted = keys.filter(isPossibleKey).sort((a, b) => Buffer.compare(b, a));
   const all = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);

@@ -1,8 +1,8 @@
-// Connections that have not said who they are. They get little time and memory, and few places.
+// Limits the number, lifetime and input of connections that have not yet authenticated.
 import type { Clock, Timer } from '../base/clock.js';
 import { KiB } from '../base/limits.js';
 
-/** Clients send commands right behind AUTH, and one read of a socket brings up to 64 KiB. */
+/** Leaves space for commands that are pipelined after AUTH. One socket read delivers up to 64 KiB. */
 const BYTES_MAX = 128 * KiB;
 
 interface Stranger {
@@ -13,7 +13,7 @@ export class Strangers {
   readonly #clock: Clock;
   readonly #patienceMs: number;
   readonly #max: number;
-  /** The oldest first. */
+  /** Ordered from oldest to newest. */
   readonly #all = new Map<Stranger, { readonly timer: Timer; bytes: number }>();
 
   constructor(clock: Clock, patienceMs: number, max: number) {
@@ -22,7 +22,7 @@ export class Strangers {
     this.#max = max;
   }
 
-  /** The oldest gives way: who only holds places keeps nobody out. */
+  /** At the limit, closes the oldest connection, so that an attacker's idle connections cannot lock out new clients. */
   add(stranger: Stranger): void {
     if (this.#all.has(stranger)) return;
     if (this.#all.size >= this.#max) this.#all.keys().next().value?.destroy();
@@ -36,7 +36,7 @@ export class Strangers {
     if (known.bytes > BYTES_MAX) from.destroy();
   }
 
-  /** It is known now, or has gone. */
+  /** Called when the connection has authenticated or closed. */
   delete(stranger: Stranger): void {
     this.#all.get(stranger)?.timer.cancel();
     this.#all.delete(stranger);

@@ -1,11 +1,11 @@
-// MULTI, EXEC and WATCH. The door queues the commands; the state machine runs them as one.
+// MULTI, EXEC and WATCH. The Redis server queues the commands, and the state machine executes them atomically.
 //
-// SAFETY: EXEC runs only if what the connection has read of its watched keys is still true.
-// Claim:   each watched key is the same at WATCH, at each later command that names it, and at EXEC.
-// Why:     all of these pass through the log and compare the key's stamp. Revisions never repeat, so only "absent" can come back, and
-//          who has seen the key in between has spoiled the transaction.
-// Rests:   while keys are watched, the commands of a connection run one at a time (dispatch.ts).
-// Checked: test/redis/commands.test.ts
+// SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
+// Claim:   each watched key is unchanged between WATCH, every later command that names it, and EXEC.
+// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so
+//          only the state "absent" can recur, and a command that sees the key in between invalidates the transaction.
+// Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
+// Tested:  test/redis/commands.test.ts
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { needOfKey } from '../kv/access/access.js';
@@ -41,7 +41,7 @@ export class Transaction {
     return this.#watched.size > 0;
   }
 
-  /** Has it commands that the door answers, behind the others? */
+  /** True if the queue has commands that do not run in the state machine. They run on this node after the others. */
   get isMixed(): boolean {
     return this.#queue?.some(([command]) => command.logged === undefined) ?? false;
   }
@@ -56,23 +56,24 @@ export class Transaction {
     this.#queuedBytes += words.reduce((bytes, word) => bytes + 4 + word.length, 4);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
       this.fail();
-      refuse(`ERR a transaction has at most ${REQUEST_BYTES_MAX} bytes: divide it`);
+      refuse(`ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`);
     }
     if (isTooLarge(command, words)) {
       this.fail();
-      refuse(`ERR a value has at most ${LIMITS.valueBytesMax} bytes`);
+      refuse(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
     }
-    this.#queue?.push([command, words.map((word) => Buffer.from(word))]); // a view would keep all that came with it
+    // Copy the arguments, or they would keep the whole receive buffer alive.
+    this.#queue?.push([command, words.map((word) => Buffer.from(word))]);
     this.#hold(weightOf(words));
     return '+QUEUED\r\n';
   }
 
-  /** A command was refused before it was queued. */
+  /** Records that a command was rejected before it was queued, which makes EXEC fail with EXECABORT. */
   fail(): void {
     this.#hasFailed = this.isOpen;
   }
 
-  /** A watched key has changed. */
+  /** Records that a watched key has or may have changed, which makes EXEC return nil. */
   spoil(): void {
     this.#isSpoiled = true;
   }
@@ -99,7 +100,7 @@ export class Transaction {
       for (const [i, reply] of result.replies().entries())
         this.#watched.set(textOf(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
     } catch (error) {
-      this.spoil(); // an EXEC may be on its way already
+      this.spoil(); // a pipelined EXEC may follow, and must not run unguarded
       throw error;
     }
     this.#hold(weightOf(keys));
@@ -122,7 +123,8 @@ export class Transaction {
     this.discard();
     if (hasFailed) refuse('EXECABORT Transaction discarded because of previous errors.');
     if (isSpoiled) return notRun;
-    if (queue.length === 0 && watched.length === 0) return array([]); // no limit has counted it
+    // Skip the log, because no quota was charged for this request.
+    if (queue.length === 0 && watched.length === 0) return array([]);
     const steps = queue.map((queued) => this.#stepOf(queued));
     const logged = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];
@@ -134,7 +136,7 @@ export class Transaction {
     for (const step of steps) {
       if (typeof step !== 'function') replies.push(await finished(step, ofLog.pop()));
       else {
-        const reply = room > 0 ? await settled(step) : '-ERR not run: the reply is too large already\r\n';
+        const reply = room > 0 ? await settled(step) : '-ERR not executed: the reply of the transaction is already too large\r\n';
         room -= reply.length;
         replies.push(reply);
       }
@@ -156,7 +158,10 @@ export class Transaction {
   }
 }
 
-/** Redis has no such limit, so nobody expects that this command alone fails and the others are done. Scripts may take more. */
+/**
+ * Redis has no such limit, so clients do not expect one write to fail while the rest of the transaction is applied. An
+ * oversized value therefore aborts the whole transaction. Script arguments may be larger.
+ */
 function isTooLarge({ lane, mayRunAgain }: Command, words: Words): boolean {
   return lane === 'write' && !mayRunAgain && words.some(({ length }) => length > LIMITS.valueBytesMax);
 }
