@@ -6,23 +6,26 @@ import type { Unread } from './unread.js';
 
 export interface AnswersShared {
   readonly limits: ServerLimits;
-  /** Must not keep the process running. */
+  /** Timers of this clock must not keep the process alive. */
   readonly clock: Clock;
   readonly unread: Unread;
   paused(remote: string, bufferedBytes: number): void;
   tooSlow(remote: string): void;
 }
 
-/** The answers to one client: those of a turn leave in one write. A client that does not read them is paused, and in the end cut off. */
+/**
+ * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
+ * read its responses, the writer first stops reading its requests, and eventually disconnects it.
+ */
 export class Answers {
   isPaused = false;
   readonly #hub: AnswersShared;
   readonly #front: FrontConnection;
   #gathered: Uint8Array[] = [];
   #gatheredBytes = 0;
-  /** What the client has not read of what was sent, as last looked at. */
+  /** Bytes in the socket's send buffer at the last check. */
   #unread = 0;
-  /** All that was ever sent. */
+  /** Total bytes passed to the socket. */
   #sentBytes = 0;
   #isCutOff = false;
   #timer: Timer | undefined;
@@ -38,7 +41,10 @@ export class Answers {
     return bytes < limits.pauseBytes ? unread.roomFor(bytes) : 'none';
   }
 
-  /** Returns whether it is the first one since the last flush. */
+  /**
+   * Queues a frame. Returns true if it is the first one since the last flush, in which case the caller must schedule a
+   * flush.
+   */
   put(frame: Uint8Array): boolean {
     this.#gatheredBytes += frame.length;
     return this.#gathered.push(frame) === 1;
@@ -60,7 +66,7 @@ export class Answers {
     if (!this.isPaused && this.#unread > this.#hub.limits.pauseBytes) this.#pause();
   }
 
-  /** The client has read something. Returns whether that ends its pause. */
+  /** Called when the socket's send buffer has shrunk. Returns true if the connection was paused and can now resume. */
   drained(): boolean {
     this.#look();
     if (!this.isPaused || this.#front.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
@@ -74,7 +80,7 @@ export class Answers {
     this.#timer = undefined;
   }
 
-  /** The connection is gone. */
+  /** Releases the timer and the accounted memory after the connection has closed. */
   end(): void {
     this.stopTimer();
     this.#hub.unread.set(this, 0, () => undefined);
@@ -95,7 +101,10 @@ export class Answers {
     this.#front.terminate();
   }
 
-  /** Its frames wait until it reads again, and it must keep reading. */
+  /**
+   * Stops reading requests until the client has caught up. The client must keep reading responses, or it is
+   * disconnected.
+   */
   #pause(): void {
     this.isPaused = true;
     this.#front.pause();
@@ -103,6 +112,7 @@ export class Answers {
     this.#watch();
   }
 
+  /** Disconnects the client unless it reads at least `slowReaderBytes` every `slowReaderMs`. */
   #watch(): void {
     const { slowReaderMs, slowReaderBytes } = this.#hub.limits;
     const before = this.#readBytes;

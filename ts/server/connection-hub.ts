@@ -1,4 +1,4 @@
-// All WebSocket connections of a server: what they share, count and are told together.
+// Tracks all WebSocket connections of a server: their shared memory limits, statistics, leader broadcasts and shutdown.
 import { type Clock, systemClock } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
@@ -14,7 +14,7 @@ import type { ServerLimits } from './limits.js';
 import type { ServedLeader, ServedService } from './served.js';
 import { Unread } from './unread.js';
 
-/** Cumulative, except what is `now`. */
+/** The first three fields are gauges. The others are cumulative counters. */
 export interface ConnectionCounts {
   connectionsNow: number;
   framesInFlightNow: number;
@@ -26,11 +26,11 @@ export interface ConnectionCounts {
   readonly rejected: Map<ErrorCode, number>;
 }
 
-/** When things happen; another one for tests in virtual time. */
+/** The clock and the microtask queue. Tests replace them to run in virtual time. */
 export interface HubTime {
-  /** Must not keep the process running. */
+  /** Timers of this clock must not keep the process alive. */
   readonly clock: Clock;
-  /** Calls `run` before the event loop gets control back. */
+  /** Runs `callback` before control returns to the event loop. */
   readonly soon: (run: () => void) => void;
 }
 
@@ -49,7 +49,7 @@ export class ConnectionHub implements ConnectionShared {
     closedSlow: 0,
     rejected: new Map(),
   };
-  /** Answers not read yet, and requests not answered yet: of these connections, and of HTTP. */
+  /** Account for unread responses and for unanswered requests. Both limits are shared with the HTTP API. */
   readonly unread: Unread;
   readonly held: Held;
   readonly #logger: Logger;
@@ -79,16 +79,19 @@ export class ConnectionHub implements ConnectionShared {
     this.#leaderChanged(service.leader, service.endpoints);
   }
 
-  /** Why no further connection is taken, or undefined. */
+  /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined if the connection is accepted. */
   refusal(request?: FrontHead): { status: number; body: string } | undefined {
-    if (this.#closing) return { status: 503, body: 'this server is stopping\n' };
-    if (this.#service === undefined) return { status: 503, body: 'this replica is still recovering its data\n' };
+    if (this.#closing) return { status: 503, body: 'the server is shutting down\n' };
+    if (this.#service === undefined) return { status: 503, body: 'this node is still recovering its data\n' };
     if (this.#connections.size < this.limits.connectionsMax) return request && this.#refusalOfCaller(request);
     this.refused('ERAFT_OVERLOADED');
     return { status: 503, body: `this server has reached its limit of ${this.limits.connectionsMax} connections\n` };
   }
 
-  /** Strangers get no WebSocket: they could send frames of megabytes, and hold a place. */
+  /**
+   * Rejects unauthenticated clients before the upgrade. Otherwise they could send large frames and occupy a connection
+   * slot.
+   */
   #refusalOfCaller(request: FrontHead): { status: number; body: string } | undefined {
     const { remote = '', certificate } = request;
     const caller = this.identify(
@@ -108,7 +111,7 @@ export class ConnectionHub implements ConnectionShared {
     return connection;
   }
 
-  /** Resolves when no client is connected any more; after `ms` at the latest. */
+  /** Resolves when the last client has disconnected, or after `timeoutMs`. */
   deserted(ms: number): Promise<void> {
     if (this.#connections.size === 0) return Promise.resolve();
     return new Promise((resolve) => {
@@ -120,23 +123,26 @@ export class ConnectionHub implements ConnectionShared {
     });
   }
 
-  /** Takes no more frames, and says goodbye to each client that has the answers to those it sent; to all after `drainMs`. */
+  /**
+   * Stops accepting frames, and closes each connection once its requests are answered. Closes all remaining ones after
+   * `drainMs`.
+   */
   async close(): Promise<void> {
     this.#closing = true;
     this.#unsubscribe?.();
     for (const connection of this.#connections) connection.leave();
     if (this.counts.framesInFlightNow > 0) await this.#drained();
-    for (const connection of this.#connections) connection.close(CLOSE.goingAway, 'this server is closing');
+    for (const connection of this.#connections) connection.close(CLOSE.goingAway, 'the server is shutting down');
   }
 
-  // ---- for connections
+  // ---- ConnectionDeps
 
   identify(
     from: Pick<FrontConnection, 'remote' | 'authorization' | 'certificate'>,
     dismiss: () => void,
   ): Caller | EraftError {
     if (this.#service === undefined)
-      return new EraftError('ERAFT_UNAVAILABLE', 'this replica is still recovering its data');
+      return new EraftError('ERAFT_UNAVAILABLE', 'this node is still recovering its data');
     const credentials = credentialsOf(from.authorization ?? '', from.certificate);
     return this.#service.access.identify({ door: 'websocket', from, credentials, dismiss });
   }
@@ -145,7 +151,7 @@ export class ConnectionHub implements ConnectionShared {
     this.counts.frames += 1;
     if (this.#service === undefined || this.#closing) {
       const { group, request } = readFrameHeader(frame);
-      const error = new EraftError('ERAFT_UNAVAILABLE', 'this server is stopping: ask another replica');
+      const error = new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; retry on another node');
       from.reply(encodeError(error, group, request));
     } else {
       this.#service.handle(frame, from);
@@ -161,7 +167,7 @@ export class ConnectionHub implements ConnectionShared {
       const { bytes: held, bytesMax } = this.held;
       return new EraftError(
         'ERAFT_OVERLOADED',
-        `too many requests of all clients together are unanswered: ${held} of ${bytesMax} bytes. Call again later`,
+        `requests in flight from all clients use ${held} bytes of a limit of ${bytesMax}; retry later`,
       );
     }
     this.counts.bytesInFlightNow += bytes;
@@ -211,12 +217,12 @@ export class ConnectionHub implements ConnectionShared {
 
   paused(remote: string, bufferedBytes: number): void {
     this.counts.paused += 1;
-    this.#logger.info('client does not read its answers: its requests wait', { remote, bufferedBytes });
+    this.#logger.info('client is not reading its responses; pausing its requests', { remote, bufferedBytes });
   }
 
   tooSlow(remote: string): void {
     this.counts.closedSlow += 1;
-    this.#logger.warn('client did not read its answers: connection closed', { remote });
+    this.#logger.warn('closed the connection of a client that did not read its responses', { remote });
   }
 
   #leaderChanged(leader: ServedLeader, endpoints: string): void {

@@ -1,8 +1,9 @@
-// One WebSocket connection of a client: its handshake, and its limits. answers.ts has the way back.
+// One client's WebSocket connection: the handshake and admission control. answers.ts writes the responses.
 //
-// States: `new` until the hello arrives, `greeting` until the service has answered it, `open`, `closing` once goodbye is
-// said, `closed`.
-// Every frame that is taken is answered exactly once, or the connection ends: nothing is dropped in between.
+// States: `new` until the hello frame arrives, `greeting` until the service has responded to it, then `open`, `closing`
+// once the close frame is sent, and `closed`.
+//
+// Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
 
 import type { Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
@@ -17,32 +18,34 @@ import { DEFAULT_GROUP, FRAME, type FrameHeader, readFrameHeader, requestOf } fr
 import { Answers, type AnswersShared } from './answers.js';
 import type { ConnectionEvents, FrontConnection } from './fronts/front.js';
 
-/** RFC 6455, 7.4.1. */
+/** WebSocket close codes (RFC 6455, section 7.4.1). */
 export const CLOSE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
 
-/** Copying so much costs more than a write of its own. */
+/** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
 const LARGE_BYTES = 64 * 1024;
 
-/** What all connections of a server share. */
+/** The services that ConnectionHub provides to each connection. */
 export interface ConnectionShared extends AnswersShared {
-  /** Who speaks on it, or why it is not let in. */
+  /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
   identify(front: FrontConnection, dismiss: () => void): Caller | EraftError;
-  /** Hands a frame to the service. */
+  /** Passes a request frame to the key-value service. */
   handle(frame: Uint8Array, from: Requester): void;
-  /** The leader as it is known now, as a frame. */
+  /** Returns the encoded frame that announces the current leader. */
   leaderFrame(): Uint8Array;
   /**
-   * @param before - in flight on the same connection
-   * @returns why a frame of so many bytes is refused; undefined: it counts as in flight now
+   * Reserves memory for a request frame. `onResponded` releases it.
+   *
+   * @param connectionBytes - The bytes that the same connection already has in flight.
+   * @returns The error to respond with, or undefined if the frame is admitted.
    */
   admit(bytes: number, before: number): EraftError | undefined;
   answered(bytes: number): void;
-  /** Calls `flush` before the event loop gets control back. */
+  /** Calls the connection's `flush` before control returns to the event loop. */
   flushLater(connection: ClientConnection): void;
-  /** Calls `turned` once others have had their turn. */
+  /** Calls the connection's `onTurnEnd` at the end of this event-loop turn, after other connections were served. */
   turnLater(connection: ClientConnection): void;
   refused(code: ErrorCode): void;
-  /** The last call. */
+  /** The connection's last call. `frames` and `bytes` count the requests that were still in flight. */
   ended(connection: ClientConnection, frames: number, bytes: number, code: number): void;
 }
 
@@ -51,20 +54,21 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #front: FrontConnection;
   readonly #answers: Answers;
   #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
-  /** Who it is, or what its hello will be answered. It counts against the limits of its user from the start. */
+  /**
+   * The authenticated client. It counts against its user's limits even before the handshake. If authentication failed,
+   * it is undefined and `#authError` is the response to the hello frame.
+   */
   readonly caller: Caller | undefined;
   readonly #denial: EraftError | undefined;
   readonly #acts = new FrameActs();
-  /** Request number to bytes of its frame. */
+  /** Maps the number of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
-  /** Those of them that wait for a change. */
+  /** The requests in flight that are watches. */
   readonly #watches = new NumberMap<true>();
-  /** Frames of this turn of the event loop. */
   #taken = 0;
   #leaving = false;
   #leaderTold = false;
-  /** Until the handshake is over. */
   #timer: Timer | undefined;
 
   constructor(hub: ConnectionShared, front: FrontConnection) {
@@ -77,12 +81,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#timer = hub.clock.after(hub.limits.handshakeMs, () => this.#handshakeTooLate());
   }
 
-  // ---- from the front
+  // ---- ConnectionEvents: called by the HTTP backend
 
   frame(bytes: Uint8Array, binary: boolean): void {
     if (!this.alive || this.caller?.hasLeft) return;
     if (!binary) {
-      this.close(CLOSE.unsupported, 'text message: eraft speaks binary frames, see docs/protocol.md');
+      this.close(CLOSE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
       return;
     }
     let header: FrameHeader;
@@ -98,8 +102,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   /**
-   * What a client may have unanswered, it may send in one turn; the rest waits for the next. A read of the socket brings tens of thousands
-   * of tiny frames, and a refusal takes time, too.
+   * Pauses the socket until the next turn once the client has sent `framesInFlightMax` frames in this one. One socket
+   * read can deliver tens of thousands of small frames, and even rejecting them would starve other connections.
    */
   #count(): void {
     this.#taken += 1;
@@ -111,7 +115,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     return this.#taken >= this.#hub.limits.framesInFlightMax;
   }
 
-  /** Others have had their turn. */
+  /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
   turned(): void {
     const rested = this.#rests();
     this.#taken = 0;
@@ -134,7 +138,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#inFlight.clear();
   }
 
-  // ---- from the service
+  // ---- Requester: called by the key-value service
 
   get alive(): boolean {
     return this.#state !== 'closing' && this.#state !== 'closed';
@@ -158,33 +162,42 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (frame.length < LARGE_BYTES || this.#front.copies !== true) this.#put(Buffer.from(frame));
     else {
       this.#put(frame);
-      this.flush(); // while the bytes are there
+      this.flush(); // `frame` is valid only during this call
     }
     if (this.#leaving) this.leave();
     if (this.caller?.hasLeft) this.#dismiss();
   }
 
-  /** It still hears what came of its administrative acts: one of them may be the reason. */
+  /**
+   * Closes the connection after its credentials were revoked. Responses to pending administrative requests are sent
+   * first, because one of those requests may have caused the revocation.
+   */
   #dismiss(): void {
     if (this.#acts.isEmpty) this.close(CLOSE.policy, 'the token or the rights of this user have changed');
   }
 
-  // ---- from the hub
+  // ---- Called by ConnectionHub
 
-  /** frame: owned by the connection from now on, and may be shared between connections. */
+  /**
+   * Sends an unsolicited frame. The frame is not copied and may be shared between connections, so it must not be
+   * modified.
+   */
   push(frame: Uint8Array): void {
     if (this.#state === 'open') this.#put(frame);
   }
 
-  /** Sends the answers of this turn. */
+  /** Sends the responses that were queued in this turn. */
   flush(): void {
     if (this.#state !== 'closed') this.#answers.flush();
   }
 
-  /** Says goodbye as soon as nothing of it but watches is unanswered: its client can go on elsewhere, whatever others wait for. */
+  /**
+   * Closes the connection as soon as only watches are in flight, so that the client can move to another node without
+   * waiting for other connections to drain.
+   */
   leave(): void {
     this.#leaving = true;
-    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE.goingAway, 'this server is closing');
+    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE.goingAway, 'the server is shutting down');
   }
 
   close(code: number, reason: string): void {
@@ -200,13 +213,13 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#front.terminate();
   }
 
-  // ---- handshake
+  // ---- Handshake
 
   #greet(header: FrameHeader, bytes: Uint8Array): void {
     if (this.#state !== 'new' || header.kind !== FRAME.hello) {
       const error = new EraftError(
         'ERAFT_BAD_REQUEST',
-        'the first frame of a connection must be hello, then wait for welcome',
+        'the first frame must be hello, and no other frame may be sent before the welcome',
       );
       this.#refuseConnection(error, CLOSE.protocol);
       return;
@@ -223,7 +236,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #greeted(answer: Uint8Array, welcome: boolean): void {
     if (!welcome) {
       this.#put(Buffer.from(answer));
-      this.close(CLOSE.policy, 'hello refused, see the error frame');
+      this.close(CLOSE.policy, 'hello rejected; see the error frame');
       return;
     }
     this.#stopTimer();
@@ -231,36 +244,36 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#put(Buffer.from(answer));
   }
 
-  /** Behind the welcome, unless the service has done it. */
+  /** Announces the leader after the welcome frame, unless the service has already done so. */
   #tellLeader(): void {
     if (this.#state === 'open' && !this.#leaderTold) this.#put(this.#hub.leaderFrame());
   }
 
   #handshakeTooLate(): void {
-    const text = `no hello within ${this.#hub.limits.handshakeMs} ms`;
+    const text = `no hello frame received within ${this.#hub.limits.handshakeMs} ms`;
     this.#refuseConnection(new EraftError('ERAFT_BAD_REQUEST', text), CLOSE.policy);
   }
 
-  // ---- frames
+  // ---- Requests
 
   #take(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
     const { limits } = this.#hub;
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
-      const why = header.kind === FRAME.hello ? 'a second hello' : `request number ${header.request} is 0 or in use`;
+      const why = header.kind === FRAME.hello ? 'duplicate hello frame' : `request number ${header.request} is 0 or already in use`;
       this.#refuseConnection(new EraftError('ERAFT_BAD_REQUEST', why), CLOSE.protocol);
       return;
     }
     const isWatch = header.kind === FRAME.watch;
     if (isWatch && this.#watches.size >= limits.watchesMax) {
-      this.#overloaded(header, `this connection has ${limits.watchesMax} watches`);
+      this.#overloaded(header, `this connection has reached its limit of ${limits.watchesMax} watches`);
       return;
     }
     if (!isWatch && this.#inFlight.size - this.#watches.size >= limits.framesInFlightMax) {
-      this.#overloaded(header, `${limits.framesInFlightMax} frames of this connection are unanswered`);
+      this.#overloaded(header, `this connection has reached its limit of ${limits.framesInFlightMax} frames in flight`);
       return;
     }
     if (this.#inFlightBytes + bytes.length > limits.bytesInFlightMax) {
-      this.#overloaded(header, `${limits.bytesInFlightMax} bytes of this connection are unanswered`);
+      this.#overloaded(header, `this connection would exceed its limit of ${limits.bytesInFlightMax} bytes in flight`);
       return;
     }
     const refusal =
@@ -283,7 +296,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   #overloaded(header: FrameHeader, why: string): void {
-    this.#answerError(header, new EraftError('ERAFT_OVERLOADED', `${why}: wait for answers before sending more`));
+    this.#answerError(header, new EraftError('ERAFT_OVERLOADED', `${why}; wait for responses before sending more`));
   }
 
   #answerError(header: FrameHeader, error: EraftError): void {
@@ -300,7 +313,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#hub.answered(bytes);
   }
 
-  // ---- answers
+  // ---- Responses
 
   #put(frame: Uint8Array): void {
     if (this.#answers.put(frame)) this.#hub.flushLater(this);

@@ -1,6 +1,9 @@
 import type { Credentials } from '../kv/access/access.js';
 
-/** What an Authorization header says: `Basic` (RFC 7617) or `Bearer` (RFC 6750); without one, the certificate. undefined: nothing that is understood. */
+/**
+ * Parses a `Basic` (RFC 7617) or `Bearer` (RFC 6750) Authorization header. Falls back to the client certificate if the
+ * header is missing or malformed. Returns undefined if neither is usable.
+ */
 export function credentialsOf(authorization: string, certificate?: string): Credentials | undefined {
   const [, scheme, token] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? [];
   if (token === undefined) return certificate === undefined ? undefined : { user: '', secret: '', certificate };

@@ -1,14 +1,17 @@
-// How many connections the operating system leaves room for.
+// Derives a connection limit from the process's limit on open files.
 import { readFileSync } from 'node:fs';
 
-/** Kept free for the files of log, store and snapshots, connections of peers, and everything else in the process. */
+/**
+ * The fraction of file descriptors reserved for the WAL, the store, snapshots, peer connections and the rest of the
+ * process.
+ */
 const RESERVED_SHARE = 0.25;
 
 /**
- * At most `wanted` connections, and no more than three quarters of what the process may have open: a replica that cannot open its
- * next file has failed. Where the limit cannot be read (systems without /proc) it is taken to be high enough.
+ * Returns `requested`, capped so that client connections use at most three quarters of the process's file descriptors.
+ * A node fails if it cannot open its next file. On systems without /proc, the limit is assumed to be high enough.
  *
- * @param ports - so many share them
+ * @param listenerCount - The number of listeners that share the descriptors equally.
  */
 export function socketsPossible(wanted: number, ports = 1): number {
   let limits: string;
@@ -17,6 +20,7 @@ export function socketsPossible(wanted: number, ports = 1): number {
   } catch {
     return wanted;
   }
-  const most = Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY); // 'unlimited' is no number
+  // 'unlimited' does not match
+  const most = Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY);
   return Math.min(wanted, Math.max(1, Math.floor((most * (1 - RESERVED_SHARE)) / ports)));
 }

@@ -1,11 +1,11 @@
-// What a server holds in memory for its clients: requests that wait, answers that nobody has read.
+// Accounts for the memory that buffered and unanswered client requests use.
 
-/** What one held frame or request costs beside its bytes: its object, its place in a list, whoever waits for it. */
+/** The estimated overhead of one frame or request: its object, its list entry and its callback. */
 export const ITEM_BYTES = 256;
 
 /**
- * Bytes held, for all connections together, against one limit. Each may have as much as is left free, as in `Unread`: so there is
- * room for one who has nothing yet, whatever others ask for.
+ * One memory limit for the requests of all connections. As in `ResponseMemory`, a connection may use only as much as
+ * remains free, so a new connection can still make progress while others are at their limit.
  */
 export class Held {
   readonly bytesMax: number;
@@ -16,8 +16,9 @@ export class Held {
   }
 
   /**
-   * @param before - what is held for the same one already
-   * @returns false: that would be too much; nothing is counted then
+   * Reserves `bytes`. Returns false, and reserves nothing, if the connection would exceed its share.
+   *
+   * @param connectionBytes - The bytes that the same connection has already reserved.
    */
   take(bytes: number, before: number): boolean {
     if (this.bytes + before + bytes > this.bytesMax) return false;

@@ -1,49 +1,59 @@
-// What one server takes on, before it says no. Options with defaults: not part of any format.
+// The resource limits of a server. All are configurable, and none is part of a wire or disk format.
 
 import { demandSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 
 export interface ServerLimits {
-  /** WebSocket connections. One more is refused with HTTP 503 before its upgrade. */
+  /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. */
   readonly connectionsMax: number;
-  /** Connections of every kind, silent ones too. One more is closed at once. */
+  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
   readonly socketsMax: number;
-  /** From the upgrade to a valid hello; for Redis clients, to AUTH where that is needed. */
+  /** The time allowed from the upgrade to a valid hello frame, or for a Redis client to send a required AUTH. */
   readonly handshakeMs: number;
-  /** Unanswered frames of one connection. One more is answered ERAFT_OVERLOADED. */
+  /** The limit on one connection's unanswered frames, excluding watches. Further frames fail with ERAFT_OVERLOADED. */
   readonly framesInFlightMax: number;
-  /** Watches of one connection, besides. */
+  /** The limit on one connection's watches. */
   readonly watchesMax: number;
-  /** Bytes of unanswered frames of one connection; of all of them, with requests that arrive or wait. */
+  /** The limit on the bytes of one connection's unanswered frames. */
   readonly bytesInFlightMax: number;
+  /** The same limit for all connections together. It also covers partly received HTTP bodies and queued frames. */
   readonly bytesInFlightTotalMax: number;
-  /** Answers that clients have not read, of all connections together. Without room, all but small ones wait for those who read. */
+  /**
+   * The limit on unread response bytes of all connections together. At the limit, only small responses are produced
+   * until clients have read more.
+   */
   readonly unreadBytesTotalMax: number;
-  /** Unread answers: over `pauseBytes` the connection's frames wait, over `bufferedBytesMax` it is closed. */
+  /** The server stops reading a connection's requests while its unread responses exceed this size. */
   readonly pauseBytes: number;
+  /** The server closes a connection whose unread responses exceed this size. */
   readonly bufferedBytesMax: number;
-  /** Bytes of frames that arrive while a connection is paused; over it the connection is closed. */
+  /** The server closes a paused connection if more than this many bytes of frames arrive. */
   readonly pausedBytesMax: number;
-  /** In each such period a paused peer reads at least `slowReaderBytes`, or its connection is closed. */
+  /** A paused client must read at least `slowReaderBytes` in each period of this length, or it is disconnected. */
   readonly slowReaderMs: number;
   readonly slowReaderBytes: number;
-  /** HTTP requests being answered. One more gets 429. */
+  /** The limit on concurrent HTTP requests. Further requests get status 429. */
   readonly httpRequestsMax: number;
-  /** Scans and snapshots being sent over HTTP, which have places of their own. */
+  /** A separate limit on concurrent HTTP scans and snapshot downloads. */
   readonly httpDownloadsMax: number;
   readonly httpWatchesMax: number;
-  /** Of the JSON of a transaction. The body of a put is bounded by the largest value. */
+  /** The size limit of a transaction's JSON body. The body of a put is limited by the maximum value size instead. */
   readonly httpBodyBytesMax: number;
-  /** WebSocket peers are pinged, and closed when they are silent for so long. Multiple of 4, 8 to 960. */
+  /**
+   * WebSocket clients are pinged, and disconnected after being silent for this long. A multiple of 4, from 8 to 960.
+   */
   readonly idleSeconds: number;
+  /** An HTTP connection is closed if the client reads no part of a response for this long. */
   readonly httpIdleMs: number;
-  /** From the head of an HTTP request to the end of its body. */
+  /** The time allowed from the headers of an HTTP request to the end of its body. */
   readonly httpRequestMs: number;
-  /** Connections of Redis clients. */
   readonly redisConnectionsMax: number;
-  /** Their requests, unread replies and subscriptions together. Beyond it, the one that holds most is closed. */
+  /**
+   * The memory limit for the requests, unread replies and subscriptions of all Redis clients. When it is exceeded, the
+   * connection that uses the most is closed.
+   */
   readonly redisBytesTotalMax: number;
-  /** `close` waits so long for what is in flight. */
+  /** The longest time that `close` waits for requests in flight. */
   readonly drainMs: number;
 }
 
@@ -51,15 +61,15 @@ export const SERVER_LIMITS: ServerLimits = {
   connectionsMax: 4_096,
   socketsMax: 8_192,
   handshakeMs: 5_000,
-  framesInFlightMax: 1_024, // four session windows: writes, reads and scans of one client together
+  framesInFlightMax: 1_024, // four session windows, for one client's writes, reads and scans together
   watchesMax: 16_384,
   bytesInFlightMax: 64 * MiB,
   bytesInFlightTotalMax: 128 * MiB,
   unreadBytesTotalMax: 64 * MiB,
   pauseBytes: 4 * MiB,
   bufferedBytesMax: 64 * MiB,
-  pausedBytesMax: 8 * MiB, // two frames of the largest size
-  slowReaderMs: 30_000, // a system buffers megabytes for a connection, and tells of progress in steps as large
+  pausedBytesMax: 8 * MiB, // two frames of the maximum size
+  slowReaderMs: 30_000, // long, because the kernel buffers megabytes and reports progress in large steps
   slowReaderBytes: 64 * KiB,
   httpRequestsMax: 256,
   httpDownloadsMax: 32,
@@ -73,22 +83,22 @@ export const SERVER_LIMITS: ServerLimits = {
   drainMs: 5_000,
 };
 
-/** Refuses, never repairs. @throws EraftError ERAFT_CONFIG */
+/** @throws EraftError ERAFT_CONFIG if a limit is invalid or conflicts with another one. */
 export function checkServerLimits(limits: ServerLimits): void {
   for (const [name, value] of Object.entries(limits)) {
-    demandSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a whole number above 0, not ${value}`);
+    demandSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a positive integer, not ${value}`);
   }
   const frame = LIMITS.clientFrameBytesMax;
-  demandSetting(limits.bytesInFlightMax >= frame, `bytesInFlightMax must hold one frame of ${frame} bytes`);
-  demandSetting(limits.bytesInFlightTotalMax >= frame, `bytesInFlightTotalMax must hold one frame of ${frame} bytes`);
+  demandSetting(limits.bytesInFlightMax >= frame, `bytesInFlightMax must be at least ${frame}, the maximum frame size`);
+  demandSetting(limits.bytesInFlightTotalMax >= frame, `bytesInFlightTotalMax must be at least ${frame}, the maximum frame size`);
   demandSetting(
     limits.socketsMax > limits.connectionsMax,
-    'socketsMax must be above connectionsMax, or nobody could ask over HTTP how the server is',
+    'socketsMax must exceed connectionsMax, so that sockets remain for HTTP health checks',
   );
-  demandSetting(limits.pausedBytesMax >= frame, `pausedBytesMax must hold one frame of ${frame} bytes`);
+  demandSetting(limits.pausedBytesMax >= frame, `pausedBytesMax must be at least ${frame}, the maximum frame size`);
   demandSetting(
     limits.bufferedBytesMax >= limits.pauseBytes + frame,
-    'bufferedBytesMax must leave room for one answer above pauseBytes, or nobody is ever paused before being closed',
+    `bufferedBytesMax must exceed pauseBytes by at least ${frame}, the maximum frame size, so that a slow client is paused before it is disconnected`,
   );
   demandSetting(
     limits.idleSeconds % 4 === 0 && limits.idleSeconds >= 8 && limits.idleSeconds <= 960,

@@ -1,4 +1,4 @@
-// What the server needs of the replica that it serves: structural, so that a test can stand in for one.
+// The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import type { Access } from '../kv/access/access.js';
@@ -7,13 +7,13 @@ import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { ClusterStatus, ReplicaStatus } from '../kv/status/status.js';
 
 export interface ServedLeader {
-  /** 0: none is known. */
+  /** The leader's node id, or zero if no leader is known. */
   readonly id: number;
-  /** Where clients reach it; empty when not known. */
+  /** The leader's client address, or an empty string if it is unknown. */
   readonly address: string;
 }
 
-/** A complete snapshot of this replica. */
+/** Describes a completed Raft snapshot on this node. */
 export interface ServedSnapshot {
   readonly id: string;
   readonly index: number;
@@ -22,39 +22,44 @@ export interface ServedSnapshot {
 }
 
 export interface ServedSnapshots {
-  /** Has one made of what is applied here now, and the log cut behind it. */
+  /** Creates a snapshot at the applied index, and compacts the log up to it. */
   compact(): Promise<ServedSnapshot>;
 }
 
-/** The part of KvService behind the fronts. */
+/** The part of KvService that the server uses. */
 export interface ServedService {
   readonly access: Access;
   readonly clusterId: string;
   readonly replica: number;
   readonly leader: ServedLeader;
-  /** Can it reach a leader: that of the cluster, or of any shard? */
+  /** True if the leader of the meta group or of any other shard is reachable. */
   readonly isLed: boolean;
   readonly shardCount: number;
-  /** Where clients reach the members: host:port,… */
+  /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;
-  /** Is the shard of this key one of several, and without a leader? */
+  /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isLeaderless(key: Bytes): boolean;
   handle(frame: Uint8Array, from: Requester): void;
-  /** Somebody who was not ready for answers may be now. */
+  /** Retries responses that were waiting for send capacity. */
   resume(): void;
   onLeaderChange(listener: (leader: ServedLeader, endpoints: string) => void): () => void;
   status(): ReplicaStatus;
-  /** Further fields of the status, in the place of those before. */
+  /** Adds the fields that `fields` returns to the node's status. It replaces any previously registered function. */
   addToStatus(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
-  /** The `replicas` of that status alone. */
+  /** Returns only the `nodes` field of `clusterStatus`. */
   replicaStatuses(): Promise<readonly ReplicaStatus[]>;
   readonly snapshots: ServedSnapshots;
-  /** The bytes of a backup with every write that was answered before. Must be read to its end, or returned. @param goOn - while there is no leader */
+  /**
+   * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
+   * call its `return`.
+   *
+   * @param shouldWait - Polled while a shard has no leader. The backup fails once it returns false.
+   */
   backup(goOn: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
 }
 
-/** The part of ReplicaNode. */
+/** The part of KvNode that the server uses. */
 export interface ServedReplica {
   readonly service: ServedService;
   metrics(): MetricsSnapshot;

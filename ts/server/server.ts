@@ -1,9 +1,12 @@
-// ts/server: what stands between a replica and the clients of other processes: binary WebSocket and HTTP on one port.
+// ts/server exposes a node (ts/kv) to clients in other processes, with binary WebSocket and HTTP on one port, and
+// optionally the Redis protocol on another.
 //
-// In:   a host, a port, later a replica (ts/kv). Out: its KvService for WebSocket clients, its KeyValue for HTTP, metrics.
-// Not:  Raft, storage, what a frame's body means: frames are counted, bounded and handed on.
-// May import: ts/redis, ts/kv, ts/doctor, ts/client and below. uWebSockets.js and ws are touched in fronts/ alone.
-// Start here, then connection.ts (one client), http/api.ts (paths), fronts/front.ts (the two implementations below).
+// The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
+// HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
+//
+// It may import ts/redis, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js
+// and ws. After this file, read connection.ts (one WebSocket client), http/api.ts (routes) and fronts/front.ts
+// (backends).
 import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -33,24 +36,25 @@ export type { FrontChoice } from './fronts/fronts.js';
 export { SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedReplica } from './served.js';
 
-/** Longer than clients take to go to the next leader (`MOVE_MS` in ts/client/network/cluster-link.ts). */
+/** Longer than clients take to move to a new leader (see ts/client/network/cluster-link.ts). */
 const CLIENTS_LEAVE_MS = 300;
 
 export interface ServerOptions {
-  /** Default 127.0.0.1: being reachable is a decision. */
+  /** Default: 127.0.0.1, so that exposing the server to the network is an explicit choice. */
   readonly host?: string;
-  /** Default 0: chosen by the system, see `Server.port`. */
+  /** Default: 0, which lets the system choose a port. See `Server.port`. */
   readonly port?: number;
-  /** Default auto. */
+  /** The HTTP backend. Default: `auto`. */
   readonly server?: FrontChoice;
-  /** A further port, for clients of Redis. */
+  /** If set, the server also listens for Redis clients. */
   readonly redis?: RedisAddresses | undefined;
-  /** Of both ports. */
+  /** Applies to both the main port and the Redis port. */
   readonly tls?: Tls | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
 
+/** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
 export class Server implements AsyncDisposable {
   readonly host: string;
   readonly #front: Front;
@@ -71,10 +75,11 @@ export class Server implements AsyncDisposable {
   }
 
   /**
-   * Binds the port and answers from then on: /health with 200, everything else with 503 until `serve`. So the port is
-   * known, and one in use is noticed, before a replica recovers its data.
+   * Binds the port and starts responding. Until `serve` is called, /health returns 200 and API requests get 503. This
+   * makes the port known, and reveals a port conflict, before the node recovers its data.
    *
-   * @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO, ERAFT_CONFIG (limits that contradict each other; uws does not load)
+   * @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO; ERAFT_CONFIG if the limits conflict or uWebSockets.js does not
+   *   load.
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
     const limits: ServerLimits = { ...SERVER_LIMITS, ...options.limits };
@@ -104,19 +109,19 @@ export class Server implements AsyncDisposable {
     return this.#front.port;
   }
 
-  /** host:port, as clients and peers are told. */
+  /** The listening address as host:port. */
   get address(): string {
     return this.host.includes(':') ? `[${this.host}]:${this.port}` : `${this.host}:${this.port}`;
   }
 
-  /** Where it listens for clients of Redis, if it does. */
+  /** The address of the Redis listener, or undefined if there is none. */
   get redisAddress(): string | undefined {
     return this.#redis?.address;
   }
 
-  /** Hands requests to this replica from now on. Once. The replica must outlive the server: close the server first. */
+  /** Starts passing requests to `node`. May be called only once. Close the server before closing the node. */
   serve(replica: ServedReplica): void {
-    if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server already serves a replica');
+    if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = replica;
     const { unread } = this.#hub;
     const kv = new LinkedKeyValue({ link: new LocalLink(service, () => unread.roomFor(0)) });
@@ -147,21 +152,22 @@ export class Server implements AsyncDisposable {
     unread.onRead = () => service.resume();
   }
 
-  /** Resolves when no client is connected any more, as they go to the next leader by themselves; after `ms` at the latest. */
+  /** Resolves when the last WebSocket client has disconnected, or after `timeoutMs`. */
   deserted(ms: number): Promise<void> {
     return this.#hub.deserted(ms);
   }
 
   /**
-   * Closes before its replica does. While another replica takes over, clients are served here. They go there one after the other, before
-   * they are sent away: all at once they would keep it from its first writes.
+   * Shuts down gracefully, before the node closes. Clients are still served during the leadership transfer, and then
+   * get time to move to the new leader one by one. Disconnecting them all at once would delay the new leader's first
+   * writes.
    */
   async leave(replica: { handOver(): Promise<boolean> }): Promise<void> {
     if (await replica.handOver()) await this.deserted(CLIENTS_LEAVE_MS);
     await this.close();
   }
 
-  /** Stops accepting, answers what is in flight (at most `limits.drainMs`), says goodbye, closes. Idempotent. */
+  /** Stops listening, waits at most `limits.drainMs` for requests in flight, and closes all connections. Idempotent. */
   close(): Promise<void> {
     this.#closed ??= this.#close();
     return this.#closed;

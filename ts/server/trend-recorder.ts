@@ -1,4 +1,5 @@
-// Keeps the last hour of the whole cluster in memory. Every server does, so the past of a node outlives it.
+// Keeps an hour of metric samples for the whole cluster in memory. Every server does so, so a node's history survives
+// its failure.
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { extended, POINT_EVERY_MS, type Point, pointOf } from '../doctor/trend.js';
@@ -26,7 +27,7 @@ export class TrendRecorder {
 
   #tick(): void {
     this.#timer = this.#clock.after(POINT_EVERY_MS, () => this.#tick());
-    this.#record().catch((error) => this.#logger.debug('no point for the charts of the page', { error }));
+    this.#record().catch((error) => this.#logger.debug('cannot collect a metric sample for the web console', { error }));
   }
 
   async #record(): Promise<void> {

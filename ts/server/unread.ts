@@ -1,28 +1,32 @@
-// Answers that clients have not read yet, of all connections together: who may have more, and who is cut off when there is no room.
+// Accounts for the responses that clients have not yet read. It derives each connection's send capacity, and
+// disconnects stalled clients when the memory is exhausted.
 
 import type { Clock } from '../base/clock.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
 
-/** Without room for so long, whoever has read nothing for the longest time is cut off. */
+/**
+ * While the memory is exhausted, clients that have read nothing for this long are disconnected, longest-stalled first.
+ */
 const PATIENCE_MS = 1_000;
 
 interface Holder {
   bytes: number;
-  /** When it last read something. */
+  /** The time at which the client last read data. */
   movedAt: number;
   readonly cutOff: () => void;
 }
 
 /**
- * Each connection may have as much unread as there is room left (Choudhury and Hahne 1998, *Dynamic queue length thresholds*): few
- * slow readers get much, and many get little.
+ * One memory limit for the unread responses of all connections. Each connection may use as much as remains free, so a
+ * few slow readers get a large share and many get small ones (Choudhury and Hahne 1998, *Dynamic queue length
+ * thresholds*).
  */
 export class Unread {
   readonly bytesMax: number;
   bytes = 0;
-  /** Called when somebody has read something. */
+  /** Called whenever a client has read data. */
   onRead: () => void = () => undefined;
-  /** Who has read nothing for the longest time comes first. */
+  /** Ordered by `lastReadAt`, oldest first. */
   readonly #holders = new Map<object, Holder>();
   readonly #clock: Clock;
   #pressed = false;
@@ -33,8 +37,9 @@ export class Unread {
   }
 
   /**
-   * For somebody who has so much unread. Whoever has read nearly everything gets small answers even if others have left no room, or
-   * all would wait until those are cut off. That is at most as much again.
+   * Returns the send capacity of a connection that has `unreadBytes` outstanding. A client that has read nearly
+   * everything still gets small responses when the memory is exhausted, so that it need not wait for stalled clients to
+   * be disconnected. This exception uses at most another `bytesMax`.
    */
   roomFor(bytes: number): Room {
     if (bytes < this.bytesMax - this.bytes) return 'any';
@@ -42,7 +47,10 @@ export class Unread {
     return isFew && bytes < SMALL_ANSWER_BYTES ? 'small' : 'none';
   }
 
-  /** `reader` has so many bytes unread now. `cutOff` ends its connection; it is not called after 0. */
+  /**
+   * Records that `reader` now has `unreadBytes` outstanding. `disconnect` evicts it, and is not called once the count
+   * is zero.
+   */
   set(reader: object, bytes: number, cutOff: () => void): void {
     const holder = this.#holders.get(reader);
     const before = holder?.bytes ?? 0;
@@ -64,13 +72,14 @@ export class Unread {
     this.#holders.set(reader, holder);
   }
 
+  /** After EVICTION_DELAY_MS, disconnects stalled clients until the usage is below the limit. */
   #press(): void {
     if (this.#pressed) return;
     this.#pressed = true;
     this.#clock.after(PATIENCE_MS, () => {
       this.#pressed = false;
       const now = this.#clock.now();
-      let left = this.bytes; // some connections say only later that they have ended
+      let left = this.bytes; // tracked locally, because some connections report their close later
       for (const { bytes, movedAt, cutOff } of [...this.#holders.values()]) {
         if (left < this.bytesMax || now - movedAt < PATIENCE_MS) break;
         left -= bytes;

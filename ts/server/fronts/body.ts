@@ -1,17 +1,17 @@
-// The body of an HTTP request, as it arrives: bounded in size and in time, and counted while it is held.
+// Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 import { EraftError } from '../../base/errors.js';
 import type { Held } from '../held.js';
 import { bodyTooLarge, bodyTooLate, peerLeft } from './errors.js';
 
 export interface BodyOptions {
   readonly bytesMax: number;
-  /** From now to the last byte. */
+  /** The time allowed until the last byte arrives. */
   readonly timeoutMs: number;
   readonly held: Held;
 }
 
 export class ArrivingBody {
-  /** The whole body, in memory of its own. Rejects with what `FrontRequest.body` promises. */
+  /** Resolves with the complete body. Rejects with the errors listed at `BackendRequest.body`. */
   readonly whole: Promise<Uint8Array>;
   readonly #options: BodyOptions;
   readonly #timer: NodeJS.Timeout;
@@ -31,7 +31,7 @@ export class ArrivingBody {
     this.#timer.unref();
   }
 
-  /** chunk: kept, so it must be the body's own. */
+  /** Adds a chunk without copying it, so the caller must not reuse its memory. */
   take(chunk: Uint8Array): void {
     if (this.#settled || chunk.length === 0) return;
     const { bytesMax, held } = this.#options;
@@ -40,7 +40,7 @@ export class ArrivingBody {
       this.#bytes += chunk.length;
       this.#chunks.push(chunk);
     } else {
-      const why = `${held.bytesMax} bytes of requests are held already`;
+      const why = `the server's limit of ${held.bytesMax} bytes for buffered requests is reached; retry later`;
       this.#fail(new EraftError('ERAFT_OVERLOADED', why));
     }
   }
@@ -53,7 +53,7 @@ export class ArrivingBody {
     this.#resolve(whole);
   }
 
-  /** The peer has left. */
+  /** Called when the client has disconnected. */
   lost(cause?: unknown): void {
     this.#fail(peerLeft(cause));
   }

@@ -1,25 +1,25 @@
-// The errors that both fronts share.
+// Errors that both HTTP backends use.
 import { EraftError } from '../../base/errors.js';
 import { HttpProblem } from '../http/problem.js';
 
-/** cause: the error of the operating system, its `code` decides. */
+/** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
 export function cannotListen(host: string, port: number, cause: Error): EraftError {
   const reason = (cause as NodeJS.ErrnoException).code ?? cause.message;
   if (reason === 'EADDRINUSE') {
     return new EraftError(
       'ERAFT_PORT_IN_USE',
       `cannot listen on ${host}:${port}: the port is in use\n` +
-        '  why:  another process, perhaps another eraft, already accepts connections there\n' +
-        `  do:   stop it (find it with: ss -ltnp 'sport = :${port}'), or choose another port; 0 lets the system choose`,
+        '  why:  another process, possibly another eraft node, is already listening on it\n' +
+        `  do:   stop that process (find it with: ss -ltnp 'sport = :${port}'), or use another port; 0 picks a free one`,
       { cause },
     );
   }
   const why =
     reason === 'EACCES'
-      ? 'ports below 1024 need a privilege that this process does not have'
+      ? 'this process lacks the privilege to bind ports below 1024'
       : reason === 'EADDRNOTAVAIL' || reason === 'ENOTFOUND' || reason === 'EAI_AGAIN'
         ? 'the address does not belong to this machine'
-        : `the operating system refused: ${reason}`;
+        : `the operating system reported ${reason}`;
   return new EraftError(
     'ERAFT_IO',
     `cannot listen on ${host}:${port}\n  why:  ${why}\n  do:   choose another address to listen on`,
@@ -28,21 +28,21 @@ export function cannotListen(host: string, port: number, cause: Error): EraftErr
 }
 
 export function bodyTooLarge(bytes: number, bytesMax: number): EraftError {
-  return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body is larger than ${bytesMax} bytes`, {
+  return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body exceeds the limit of ${bytesMax} bytes`, {
     bytes,
     bytesMax,
   });
 }
 
-/** The peer sends its request so slowly that its connection is better closed. */
+/** A 408 response that also closes the slow client's connection. */
 export function bodyTooLate(timeoutMs: number): HttpProblem {
   const why = `the request body did not arrive within ${timeoutMs} ms`;
   return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', why, {}, { Connection: 'close' });
 }
 
-/** Nobody is left to tell: the handler only has to stop. */
+/** Stops the request's handler. The error is never sent, because the client is gone. */
 export function peerLeft(cause?: unknown): EraftError {
-  return new EraftError('ERAFT_ABORTED', 'the peer left before the request was complete', {
+  return new EraftError('ERAFT_ABORTED', 'the client disconnected before the request was complete', {
     cause,
     outcome: 'not-applied',
   });

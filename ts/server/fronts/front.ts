@@ -1,7 +1,8 @@
-// The network front: what the server needs of an HTTP and WebSocket implementation, and no more.
+// The HTTP backend interface: the minimum that the server needs from an HTTP and WebSocket library.
 //
-// Two implementations keep the same promises (test/server/front.test.ts runs on both): uWebSockets.js (fronts/uws.ts) and
-// node:http with ws (fronts/ws.ts). Neither knows anything of eraft's protocol: server.ts plugs that in as FrontHandlers.
+// There are two implementations, uWebSockets.js (fronts/uws.ts) and node:http with ws (fronts/ws.ts), and
+// test/server/front.test.ts runs against both. Neither depends on eraft's protocol, which server.ts supplies as
+// BackendHandlers.
 
 import type { Tls } from '../../tls/tls.js';
 import type { Held } from '../held.js';
@@ -10,129 +11,141 @@ export type FrontKind = 'uws' | 'ws';
 
 export interface FrontOptions {
   readonly host: string;
-  /** 0: chosen by the system; see `Front.port`. */
+  /** Zero lets the system choose a port; see `HttpBackend.port`. */
   readonly port: number;
   readonly tls?: Tls | undefined;
   /** The path that accepts WebSocket connections. */
   readonly socketPath: string;
-  /** A larger WebSocket message closes its connection: 1009 with `ws`, 1006 (no reason reaches the peer) with uws. */
+  /**
+   * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on uws.
+   */
   readonly frameBytesMax: number;
-  /** A WebSocket connection that would buffer more than this for a peer that does not read is closed. */
+  /** A WebSocket connection is closed if its send buffer would exceed this size. */
   readonly bufferedBytesMax: number;
-  /** Bytes of frames that arrive while a connection is paused. More closes it. */
+  /** A paused connection is closed if more than this many bytes of frames arrive. */
   readonly pausedBytesMax: number;
-  /** A WebSocket peer that is silent for so long, pongs included, is closed. Seconds, a multiple of 4, 8 to 960. */
+  /**
+   * A WebSocket connection is closed if nothing, not even a pong, arrives for this long. A multiple of 4, from 8 to
+   * 960.
+   */
   readonly idleSeconds: number;
-  /** Connections of every kind, silent ones too. One more is closed at once. */
+  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
   readonly socketsMax: number;
   /**
-   * An HTTP connection is closed when its peer reads nothing of an answer for so long, and, with `ws`, when there is no request
-   * for so long. uWebSockets.js closes those after 8 to 12 s, whatever it is told.
+   * An HTTP connection is closed if the client reads no part of a response for this long. With `ws`, this is also the
+   * keep-alive timeout. uWebSockets.js has a fixed keep-alive timeout of 8 to 12 s.
    */
   readonly httpIdleMs: number;
-  /** An HTTP request arrives within this time, or is answered 408 and its connection closed. */
+  /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
   readonly httpRequestMs: number;
-  /** Counts what is held of requests that arrive, or wait for a paused connection. */
+  /** Accounts for partly received request bodies, and for frames that are queued on paused connections. */
   readonly held: Held;
 }
 
-/** What the head of an HTTP request says. A peer that announces two different lengths of a body is refused by the front. */
+/** An HTTP request whose headers have arrived. The backend has already rejected conflicting Content-Length headers. */
 export interface FrontRequest {
-  /** The address of the peer; empty when it has left. Valid until the response has ended. */
+  /** The client's address, or an empty string if it has disconnected. Valid until the response has ended. */
   readonly remote?: string;
-  /** In capitals. */
+  /** In upper case. */
   readonly method: string;
-  /** As sent, percent-encoded, without the query. */
+  /** The path as sent: percent-encoded, without the query string. */
   readonly path: string;
-  /** Without its question mark; empty when there is none. */
+  /** The query string without the question mark, or an empty string. */
   readonly query: string;
   /** The common name of the client's verified certificate. */
   readonly certificate?: string | undefined;
-  /** A header by its lower-case name; empty when absent. Valid as long as the request. */
+  /** Returns the header with this lower-case name, or an empty string if it is absent. */
   header(name: string): string;
   /**
-   * The whole body, in memory of its own. Call it at most once, and before the handler returns or waits. What arrives of a
-   * body that nobody wants is read and dropped: closing instead would often take the answer away from the peer.
+   * Reads the whole body into a buffer that the caller owns. Call it at most once, before the handler returns or
+   * awaits. A body that is not requested is read and discarded, because closing the socket early could lose the
+   * response.
    *
-   * @throws EraftError ERAFT_FRAME_TOO_LARGE over `bytesMax`; ERAFT_OVERLOADED when too much is held for others; ERAFT_ABORTED
-   * when the peer left first
-   * @throws HttpProblem REQUEST_TOO_SLOW
+   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if the request memory is
+   *   exhausted; ERAFT_ABORTED if the client disconnects first.
+   * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`.
    */
   body(bytesMax: number): Promise<Uint8Array>;
 }
 
-/** What is known of a request for a WebSocket. */
+/** The parts of a WebSocket upgrade request that authentication needs. */
 export type FrontHead = Pick<FrontRequest, 'header' | 'remote' | 'certificate'>;
 
 export type ResponseHeaders = Readonly<Record<string, string>>;
 
-/** Answers one request. Every method is a no-op once the peer has left or the response has ended. */
+/** The response to one request. Every method is a no-op once the client has disconnected or the response has ended. */
 export interface FrontResponse {
-  /** The peer left, or the response was given up. */
+  /** True if the client disconnected or the response was destroyed. */
   readonly aborted: boolean;
-  /** Its head has gone: what fails from now on can only be told by `destroy`. */
+  /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
   readonly started: boolean;
-  /** Called at most once, if the peer leaves before the response has ended. */
+  /** Called at most once, if the client disconnects before the response has ended. */
   onAborted: (() => void) | undefined;
-  /** A whole response. To HEAD, its head alone. */
+  /** Sends a complete response. The body is omitted for a HEAD request. */
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void;
   /** Begins a streamed response. */
   start(status: number, headers: ResponseHeaders): void;
-  /** @returns false: it was taken, but wait for `drained()` before the next one */
+  /**
+   * Writes a chunk. Returns false if it was buffered, in which case the caller should await `drained()` before writing
+   * more.
+   */
   write(chunk: string | Uint8Array): boolean;
-  /** Resolves when the peer has read what was written, and also when it has left. */
+  /** Resolves when the buffered chunks have been sent, or the client has disconnected. */
   drained(): Promise<void>;
   end(): void;
-  /** Resolves when all of it has been handed to the operating system, or the peer has left. */
+  /** Resolves when the whole response has been passed to the operating system, or the client has disconnected. */
   finished(): Promise<void>;
-  /** Breaks the connection off unless all has been sent, so that the peer cannot take what it has for the whole. */
+  /**
+   * Aborts the connection unless the response is complete, so that the client cannot mistake a partial one for the
+   * whole.
+   */
   destroy(): void;
-  /** Sends this as the last of a streamed response that is not whole, and breaks the connection off behind it. */
+  /** Ends an incomplete streamed response: sends `finalChunk`, then aborts the connection. */
   breakOff(last: string): void;
 }
 
 /** One WebSocket connection. Every method is a no-op once it is closed. */
 export interface FrontConnection {
   readonly remote: string;
-  /** That header of the request that opened it. */
+  /** The Authorization header of the upgrade request. */
   readonly authorization?: string;
   /** The common name of the client's verified certificate. */
   readonly certificate?: string | undefined;
-  /** What was sent and not yet taken by the operating system. Bytes. */
+  /** The number of bytes passed to `send` that the operating system has not yet accepted. */
   readonly bufferedBytes: number;
-  /** `send` has copied the bytes when it returns: they may be lent. */
+  /** True if `send` copies the frames before it returns, so that the caller may reuse their memory. */
   readonly copies?: boolean;
   /**
-   * Sends each frame as a binary message, in order, as one write. The bytes are owned by the front after the call.
+   * Sends each frame as a binary message, in order and in one write. The backend owns the frames afterwards, unless
+   * `copiesOnSend` is set.
    *
-   * @returns false: the peer reads so slowly that a frame could not be taken, and the connection is closed; nothing is ever dropped
-   * silently
+   * @returns False if the send buffer overflowed. The connection is then closed, so no frame is dropped silently.
    */
   send(frames: readonly Uint8Array[]): boolean;
-  /** No `frame` arrives until `resume`. */
+  /** Stops `onFrame` events until `resume` is called. */
   pause(): void;
-  /** May deliver frames before it returns. */
+  /** May deliver queued frames before it returns. */
   resume(): void;
-  /** Says goodbye after what was sent. code: 1000 to 4999, RFC 6455; reason: at most 123 bytes. */
+  /** Sends a close frame after the pending data. `code` is 1000 to 4999 (RFC 6455), and `reason` at most 123 bytes. */
   close(code: number, reason: string): void;
-  /** Breaks it off at once. */
+  /** Closes the socket immediately, without a close frame. */
   terminate(): void;
 }
 
-/** What happens on one WebSocket connection. */
+/** Receives the events of one WebSocket connection. */
 export interface ConnectionEvents {
-  /** bytes: valid only during the call. */
+  /** Delivers a message. `bytes` is valid only during the call. */
   frame(bytes: Uint8Array, binary: boolean): void;
-  /** Less is buffered than before. */
+  /** Called when the send buffer has shrunk. */
   drained(): void;
-  /** The last event. */
+  /** Always the last event. */
   closed(code: number): void;
 }
 
 export interface FrontHandlers {
-  /** Must send a response, sooner or later. */
+  /** Handles an HTTP request. It must eventually send a response. */
   request(request: FrontRequest, response: FrontResponse): void;
-  /** Before an upgrade: why it is refused, or undefined. */
+  /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it. */
   refusal(request: FrontHead): { readonly status: number; readonly body: string } | undefined;
   open(connection: FrontConnection): ConnectionEvents;
 }
@@ -140,8 +153,8 @@ export interface FrontHandlers {
 export interface Front {
   readonly kind: FrontKind;
   readonly port: number;
-  /** No new connections; those that exist go on. */
+  /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void;
-  /** Breaks off what is left. Idempotent. */
+  /** Aborts all remaining connections. Idempotent. */
   close(): Promise<void>;
 }

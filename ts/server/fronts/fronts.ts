@@ -1,27 +1,31 @@
-// Which front serves: the fast one where it loads, the portable one elsewhere.
+// Selects the HTTP backend: the faster uWebSockets.js if it is usable, and the portable node:http with ws otherwise.
 import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { Front, FrontHandlers, FrontOptions } from './front.js';
 import { openUwsFront } from './uws.js';
 
-/** auto: uWebSockets.js where it is installed and loads, else node:http with ws. */
+/** `auto` selects uWebSockets.js if it is installed and loads, and node:http with ws otherwise. */
 export type FrontChoice = 'auto' | 'uws' | 'ws';
 
-/** Loaded when it is needed: with node:http and ws it takes megabytes. */
+/** Imports the backend lazily, because node:http and ws cost megabytes of memory. */
 async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
   return (await import('./ws.js')).openNodeFront(options, handlers);
 }
 
-/** @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO; ERAFT_CONFIG when `uws` was asked for and does not load */
+/**
+ * Starts listening with the chosen backend.
+ *
+ * @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO; ERAFT_CONFIG if `choice` is `uws` and that backend is unusable.
+ */
 export async function openFront(
   choice: FrontChoice,
   options: FrontOptions,
   handlers: FrontHandlers,
   logger: Logger,
 ): Promise<Front> {
-  // A worker that is terminated while uWebSockets.js listens in it aborts the whole process.
-  // And it cannot see certificates of clients: installing it must not lock them out.
+  // `auto` avoids uWebSockets.js in two cases. In a worker thread, terminating the worker would abort the whole
+  // process. With TLS, it cannot read client certificates, so merely installing it would lock those clients out.
   if (choice === 'ws' || (choice === 'auto' && (!isMainThread || options.tls !== undefined)))
     return openNodeFront(options, handlers);
   try {
@@ -29,9 +33,9 @@ export async function openFront(
   } catch (error) {
     if (choice === 'uws' || !(EraftError.is(error) && error.code === 'ERAFT_CONFIG')) throw error;
     if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_MODULE_NOT_FOUND') {
-      logger.info('serving with the built-in web server; for more speed see "The web server" in docs/operations.md');
+      logger.info('using the built-in web server; for a faster one, see "The web server" in docs/operations.md');
     } else {
-      logger.warn('serving with the built-in web server, since uWebSockets.js does not load', { error });
+      logger.warn('using the built-in web server, because uWebSockets.js failed to load', { error });
     }
     return openNodeFront(options, handlers);
   }

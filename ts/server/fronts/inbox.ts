@@ -1,8 +1,8 @@
-// Frames that arrive while their connection is paused: neither uWebSockets.js nor ws can stop at a frame's end.
+// Queues frames that arrive while a connection is paused. Neither uWebSockets.js nor ws can stop at a frame boundary.
 import { copyOf } from '../../proto/table.js';
 import { type Held, ITEM_BYTES } from '../held.js';
 
-/** Delivers in order, holds back while paused, and holds no more than it was told. */
+/** Delivers frames in order. While paused, it queues up to `bytesMax` bytes of them. */
 export class FrameInbox {
   readonly #bytesMax: number;
   readonly #held: Held;
@@ -18,8 +18,10 @@ export class FrameInbox {
   }
 
   /**
-   * @param bytes - valid only during the call; copied when kept
-   * @returns false: too much is kept already, this frame is lost, and the connection must end
+   * Delivers or queues a frame.
+   *
+   * @param bytes - Valid only during the call, so it is copied if it is queued.
+   * @returns False if the queue is full. The frame is then lost, and the caller must close the connection.
    */
   take(bytes: Uint8Array, binary: boolean): boolean {
     if (!this.#paused && this.#kept.length === 0) {
@@ -37,7 +39,7 @@ export class FrameInbox {
     this.#paused = true;
   }
 
-  /** @returns true: everything was delivered, and nothing paused it again */
+  /** Delivers the queued frames. Returns false if one of them paused the inbox again. */
   resume(): boolean {
     this.#paused = false;
     while (!this.#paused) {
@@ -60,5 +62,5 @@ export class FrameInbox {
   }
 }
 
-/** Why a connection ends whose inbox is full. RFC 6455: policy violation. */
-export const INBOX_FULL = { code: 1008, reason: 'sends without reading the answers' } as const;
+/** The close code (policy violation, RFC 6455) and reason for a connection whose inbox overflowed. */
+export const INBOX_FULL = { code: 1008, reason: 'too many requests sent without reading the responses' } as const;

@@ -1,4 +1,4 @@
-// HTTP on uWebSockets.js: one request, and its answer. See fronts/uws.ts for the traps.
+// HTTP requests and responses on uWebSockets.js. fronts/uws.ts lists the library's pitfalls.
 import { STATUS_CODES } from 'node:http';
 import { ArrivingBody } from './body.js';
 import { bodyTooLarge } from './errors.js';
@@ -9,14 +9,14 @@ export class UwsHead implements FrontRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
-  /** Two different lengths are announced: where the next request begins cannot be told. */
+  /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
   readonly ambiguous: boolean;
   readonly #headers = new Map<string, string>();
   readonly #response: UwsResponse;
   readonly #answer: UwsAnswer;
   readonly #options: FrontOptions;
 
-  /** Reads everything, since the request does not outlive the handler. */
+  /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
   constructor(request: UwsRequest, response: UwsResponse, answer: UwsAnswer, options: FrontOptions) {
     this.method = request.getCaseSensitiveMethod();
     this.path = request.getUrl();
@@ -55,9 +55,12 @@ export class UwsHead implements FrontRequest {
   }
 }
 
-/** Larger bodies are handed over as the peer reads; what uWebSockets.js keeps of smaller ones is little. */
+/** Larger bodies are written as the client reads them. Smaller ones may be buffered by uWebSockets.js. */
 const WHOLE_BYTES_MAX = 16 * 1024;
-/** uWebSockets.js closes a connection on which a write has waited for 10 s, however slowly it goes on: told so often, it does not. */
+/**
+ * uWebSockets.js closes a connection after a write has been pending for 10 s, even if the client is reading slowly.
+ * Retrying the write at this interval resets that timeout.
+ */
 const RETRY_MS = 4_000;
 
 export class UwsAnswer implements FrontResponse {
@@ -68,14 +71,14 @@ export class UwsAnswer implements FrontResponse {
   readonly #headOnly: boolean;
   readonly #idleMs: number;
   #ended = false;
-  /** No more calls: the object of uWebSockets.js is gone. */
+  /** True once the native response is invalid and must not be called. */
   #over = false;
   #whenGone: (() => void) | undefined;
   #draining: (() => void) | undefined;
   #finishing: (() => void) | undefined;
-  /** Runs while the peer does not take what was written. */
+  /** Set while a write is waiting for the client to read. */
   #retry: NodeJS.Timeout | undefined;
-  /** When the peer last made room. */
+  /** The time at which the client last accepted data. */
   #movedAt = performance.now();
 
   constructor(response: UwsResponse, headOnly: boolean, idleMs: number) {
@@ -106,7 +109,8 @@ export class UwsAnswer implements FrontResponse {
       this.#writeHead(status, headers);
       if (!this.#headOnly) this.#response.end(bytes, close);
       else if (close) this.#response.endWithoutBody(bytes.length, true);
-      // Told as an argument, the length makes uWebSockets.js break the connection off at the next request.
+      // Set the length as a header. If it is passed as an argument, uWebSockets.js aborts the connection at the next
+      // request.
       else this.#response.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
     });
     this.#finish();
@@ -137,7 +141,7 @@ export class UwsAnswer implements FrontResponse {
     if (this.#gone) return;
     this.#response.onWritable(() => {
       this.#movedAt = performance.now();
-      // Not now: of what is written during this event, uWebSockets.js may never tell that it can go on.
+      // Defer, because uWebSockets.js may never report a drain for data that is written during this event.
       setImmediate(() => this.#drain());
       return true;
     });
@@ -150,7 +154,7 @@ export class UwsAnswer implements FrontResponse {
     this.#response.cork(() => {
       more = this.#response.write(chunk);
     });
-    // The next write is the only thing that tells uWebSockets.js that the connection is in use, and us whether there is room.
+    // Only another write resets the idle timeout of uWebSockets.js, and shows whether the buffer has drained.
     if (!more) this.#watch(() => this.#drain());
     else {
       this.#movedAt = performance.now();
@@ -198,7 +202,7 @@ export class UwsAnswer implements FrontResponse {
     for (const [name, value] of Object.entries(headers)) this.#response.writeHeader(name, value);
   }
 
-  /** Tries again now and then, and gives a peer up that has made no room for too long. */
+  /** Calls `retry` periodically, and closes the connection if the client has accepted no data for `#idleMs`. */
   #watch(again: () => void): void {
     this.#retry ??= setInterval(
       () => {

@@ -1,14 +1,14 @@
-// The part of uWebSockets.js that fronts/uws.ts uses, and its loading. The package is an optional peer dependency, so its
-// own types must not be needed by whoever compiles against eraft.
+// Loads uWebSockets.js, and declares the parts of its API that fronts/uws.ts uses. The package is an optional peer
+// dependency, so programs that use eraft must compile without its type definitions.
 import { EraftError } from '../../base/errors.js';
 
 export interface UwsRequest {
   getHeader(name: string): string;
-  /** Every header as it was sent, names in lower case. */
+  /** Visits every header as it was sent, with its name in lower case. */
   forEach(each: (name: string, value: string) => void): void;
   getUrl(): string;
   getCaseSensitiveMethod(): string;
-  /** undefined without a question mark. */
+  /** Returns undefined if the URL has no question mark. */
   getQuery(): string | undefined;
 }
 
@@ -16,12 +16,14 @@ export interface UwsResponse {
   getRemoteAddressAsText(): ArrayBuffer;
   writeStatus(status: string): UwsResponse;
   writeHeader(name: string, value: string): UwsResponse;
-  /** @returns false: it was buffered; wait for onWritable */
+  /** Returns false if the chunk was buffered; wait for `onWritable` then. */
   write(chunk: string | Uint8Array): boolean;
   end(body?: string | Uint8Array, closeConnection?: boolean): UwsResponse;
-  /** Ends a response to HEAD. */
+  /** Ends the response to a HEAD request. */
   endWithoutBody(reportedContentLength?: number, closeConnection?: boolean): UwsResponse;
-  /** Writes what fits of a body of `total` bytes. @returns all of the chunk was taken; the response has ended */
+  /**
+   * Writes as much as fits of a body of `total` bytes. Returns [the whole chunk was accepted, the response has ended].
+   */
   tryEnd(chunk: Uint8Array, total: number): [boolean, boolean];
   getWriteOffset(): number;
   close(): UwsResponse;
@@ -33,7 +35,7 @@ export interface UwsResponse {
 }
 
 export interface UwsSocket<T> {
-  /** 1 sent, 0 buffered, 2 dropped. */
+  /** Returns 1 if the message was sent, 0 if it was buffered, and 2 if it was dropped. */
   send(message: Uint8Array, binary: boolean): number;
   getBufferedAmount(): number;
   end(code: number, reason: string): void;
@@ -58,7 +60,10 @@ export interface UwsBehavior<T> {
 }
 
 export interface UwsApp {
-  /** change: 1 for each TCP connection that is opened, -1 when it is closed; an upgraded one is not told again. */
+  /**
+   * `change` is 1 when a TCP connection opens and -1 when it closes. The close of an upgraded connection is not
+   * reported.
+   */
   filter(handler: (response: UwsResponse, change: number) => void): UwsApp;
   ws<T>(pattern: string, behavior: UwsBehavior<T>): UwsApp;
   any(pattern: string, handler: (response: UwsResponse, request: UwsRequest) => void): UwsApp;
@@ -68,7 +73,7 @@ export interface UwsApp {
 
 export interface Uws {
   App(): UwsApp;
-  /** @throws when it cannot use the files */
+  /** Throws if the certificate or key file is unusable. */
   SSLApp(options: { cert_file_name: string; key_file_name: string }): UwsApp;
   us_listen_socket_close(token: unknown): void;
   us_socket_local_port(token: unknown): number;
@@ -76,13 +81,22 @@ export interface Uws {
   readonly LIBUS_LISTEN_EXCLUSIVE_PORT?: number;
 }
 
-/** Without it, Linux lets two processes share a port silently (SO_REUSEPORT), and a port in use is never noticed. */
+/**
+ * A flag for `listen`. Without it, two processes can share a port on Linux (SO_REUSEPORT), and the conflict goes
+ * unnoticed.
+ */
 export const LISTEN_EXCLUSIVELY = 1;
 
-/** Not spelt out where it is imported: bundlers would look for it in every program that imports eraft. */
+/**
+ * The name is not a literal in `import()`, so that bundlers do not try to resolve it in every program that imports
+ * eraft.
+ */
 const PACKAGE = 'uWebSockets.js';
 
-/** @throws EraftError ERAFT_CONFIG: the package is not installed, or has no binary for this Node and system */
+/**
+ * @throws EraftError ERAFT_CONFIG if the package is not installed, or has no binary for this Node.js version and
+ *   platform.
+ */
 export async function loadUws(): Promise<Uws> {
   let module: unknown;
   try {
@@ -92,12 +106,12 @@ export async function loadUws(): Promise<Uws> {
     const missing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
     const why = missing
       ? 'the optional package uWebSockets.js is not installed'
-      : `the installed uWebSockets.js does not load here: ${text.split('\n')[0]}`;
+      : `the installed uWebSockets.js failed to load: ${text.split('\n')[0]}`;
     throw new EraftError(
       'ERAFT_CONFIG',
       `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
         `  why:  ${why}\n` +
-        '  do:   install it as docs/operations.md says (The web server), or use the built-in server: --server ws',
+        '  do:   install it (see "The web server" in docs/operations.md), or use the built-in server: --server ws',
       { cause },
     );
   }

@@ -1,13 +1,13 @@
-// The front on uWebSockets.js, the build that loads on Node 20. Its traps, each met here:
-// - a request without an answer and without onAborted ends the process: onAborted is set before anything else;
-// - using a response or socket after its end throws: `#gone` and `#ws` are checked before every use;
-// - the bytes of a message are valid only during its callback: what outlives it is copied;
-// - what is sent during a drain event is never reported as drained: the event is passed on when it is over;
-// - send answers 2 when it has dropped the message: the connection is closed with it;
-// - a socket cannot be paused: frames that arrive meanwhile are kept, bounded, and over the bound the connection closes;
-// - two listeners share a port silently unless told otherwise: LISTEN_EXCLUSIVELY;
-// - an app keeps its certificate for life: a new app takes over the port, and the old one keeps its connections;
-// - of two different Content-Length headers the last one counts: such a request is refused here.
+// The HTTP backend on uWebSockets.js, in the build that loads on Node 20. The library's pitfalls and their workarounds:
+// - A pending request without an onAborted handler crashes the process, so that handler is set first.
+// - Using a response or socket after it has ended throws, so `#isUnwritable` or `#ws` is checked before every use.
+// - A message's bytes are valid only during its callback, so they are copied if they are needed later.
+// - Data sent during a drain event is never reported as drained, so the event is delivered asynchronously.
+// - `send` returns 2 if it dropped the message, in which case the connection is closed.
+// - A socket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
+// - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set.
+// - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.
+// - The last of two different Content-Length headers wins, so such requests are rejected here.
 import { type AddressInfo, createServer } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
@@ -26,15 +26,21 @@ import {
   type UwsSocket,
 } from './uws-loader.js';
 
-/** How often a free port may be taken by others between finding and using it. */
+/** With port 0, another process can take the probed port before it is bound. This limits the number of attempts. */
 const PORT_ATTEMPTS_MAX = 8;
 
-/** What uWebSockets.js keeps for a socket: it copies the fields, so the connection must be one. */
+/**
+ * Per-socket data. uWebSockets.js copies this object's fields, so the connection is a field instead of the object
+ * itself.
+ */
 interface UserData {
   readonly connection: UwsConnection;
 }
 
-/** @throws EraftError ERAFT_CONFIG (it does not load), ERAFT_PORT_IN_USE, ERAFT_IO */
+/**
+ * @throws EraftError ERAFT_CONFIG if the library does not load; ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be
+ *   bound.
+ */
 export async function openUwsFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
   const front = new UwsFront(await loadUws(), options, handlers);
   await front.listen();
@@ -44,9 +50,9 @@ export async function openUwsFront(options: FrontOptions, handlers: FrontHandler
 class UwsFront implements Front {
   readonly kind = 'uws';
   readonly #uws: Uws;
-  /** The one that listens. */
+  /** The app that is currently listening. */
   #app: UwsApp;
-  /** All that are open, and how many connections each has. */
+  /** All open apps, including those with an old certificate, and their connection counts. */
   readonly #apps = new Map<UwsApp, { sockets: number }>();
   #stopWatching: (() => void) | undefined;
   readonly #options: FrontOptions;
@@ -95,7 +101,7 @@ class UwsFront implements Front {
     return app.any('/*', (response, request) => {
       const answer = new UwsAnswer(response, request.getCaseSensitiveMethod() === 'HEAD', options.httpIdleMs);
       const head = new UwsHead(request, response, answer, options);
-      if (head.ambiguous) answer.send(400, { Connection: 'close' }, 'the request has two different lengths\n');
+      if (head.ambiguous) answer.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
       else handlers.request(head, answer);
     });
   }
@@ -109,7 +115,8 @@ class UwsFront implements Front {
     for (let attempt = 1; !this.#token; attempt += 1) {
       const probe = await tryPort(host, port);
       if (probe.error === undefined) this.#listenAt(probe.port);
-      const lost = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX; // to another process, just now
+      // Another process may have taken the port after the probe.
+      const lost = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
       if (this.#token || lost) continue;
       this.#closed = true;
       this.#app.close();
@@ -118,7 +125,9 @@ class UwsFront implements Front {
     this.#stopWatching = this.#options.tls?.watch(() => this.#renew());
   }
 
-  /** @throws when it has to be tried again */
+  /**
+   * Moves the port to a new app with the current certificate. Throws if that fails, so that the TLS watcher retries.
+   */
   #renew(): void {
     const next = this.#newApp();
     if (this.#token) this.#uws.us_listen_socket_close(this.#token);
@@ -126,7 +135,7 @@ class UwsFront implements Front {
     this.#listenAt(this.#port);
     for (const [app, { sockets }] of this.#apps)
       if (app !== next && sockets === 0 && this.#apps.delete(app)) app.close();
-    if (!this.#token) throw new Error(`cannot listen on port ${this.#port} again`);
+    if (!this.#token) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
   }
 
   #listenAt(port: number): void {
@@ -179,22 +188,23 @@ class UwsFront implements Front {
   }
 }
 
-/** @throws EraftError ERAFT_CONFIG */
+/** @throws EraftError ERAFT_CONFIG if uWebSockets.js does not support the TLS options. */
 function filesOf({ options }: Tls): Parameters<Uws['SSLApp']>[0] {
   const { cert, key, optional, requireClientCert } = options;
   if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
     return { cert_file_name: cert, key_file_name: key };
   const what = optional
-    ? 'take plain connections beside TLS'
+    ? 'accept both plaintext and TLS connections'
     : requireClientCert
-      ? 'check certificates of clients'
-      : 'use a certificate that is not in files';
+      ? 'verify client certificates'
+      : 'use a certificate or key that is not a file';
   throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${what}. Use the built-in server: --server ws`);
 }
 
 /**
- * Binds the port through Node first, and lets it go: uWebSockets.js does not say why it could not listen, and a port that
- * it chooses itself (0) stays in use for a minute after closing, since it sets SO_REUSEADDR for given ports alone.
+ * Briefly binds the port with node:net, for two reasons. uWebSockets.js does not report why it failed to listen. It
+ * also sets SO_REUSEADDR only for explicit ports, so a port that it picks itself stays unusable for a minute after
+ * closing.
  */
 function tryPort(host: string, port: number): Promise<{ port: number; error?: Error }> {
   return new Promise((resolve) => {
@@ -258,8 +268,8 @@ class UwsConnection implements FrontConnection {
       }
     };
     if (frames.length === 1) sendAll();
-    else ws.cork(sendAll); // several in one write
-    // Over the limit uWebSockets.js closes by itself, but only in its next turn: until then nothing more may be sent.
+    else ws.cork(sendAll); // combines the frames into one write
+    // uWebSockets.js would close the socket only in its next turn, and no later frame may be sent after a dropped one.
     if (!taken) this.terminate();
     return taken;
   }

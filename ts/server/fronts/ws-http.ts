@@ -1,4 +1,4 @@
-// Requests of node:http and their answers, as a front gives them on.
+// Adapts the requests and responses of node:http to the HTTP backend interface.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { ArrivingBody } from './body.js';
@@ -57,7 +57,7 @@ export class NodeResponse implements FrontResponse {
   #over = false;
   #waiting: (() => void)[] = [];
 
-  /** open: the unfinished responses of this socket. */
+  /** @param pendingResponses - The socket's unfinished responses. This response removes itself when it finishes. */
   constructor(socket: Socket, response: ServerResponse, idleMs: number, open: Set<NodeResponse>) {
     this.#response = response;
     this.#socket = socket;
@@ -121,7 +121,7 @@ export class NodeResponse implements FrontResponse {
     this.#socket.destroySoon();
   }
 
-  /** The peer has to take something of this in time, or its connection ends. Node looks whether it does. */
+  /** Makes node:http close the connection if the client reads nothing for `#idleMs`. */
   #watch(): void {
     if (!this.#over) this.#socket.setTimeout(this.#idleMs);
   }
@@ -137,13 +137,13 @@ export class NodeResponse implements FrontResponse {
     for (const resolve of waiting) resolve();
   }
 
-  /** All of it has left, or nothing more will. */
+  /** Called when the response was sent completely, or its connection closed. */
   over(): void {
     if (this.#over) return;
     this.#over = true;
     this.#open.delete(this);
     const { writableFinished, shouldKeepAlive } = this.#response;
-    // Node calls a response finished, too, whose connection was cut while it was being sent.
+    // Node.js also reports a response as finished if the connection was destroyed while it was being sent.
     if (!writableFinished || (shouldKeepAlive && this.#socket.destroyed)) {
       this.aborted = true;
       this.onAborted?.();

@@ -1,4 +1,4 @@
-// The front on node:http and the ws package: runs wherever Node runs.
+// The portable HTTP backend, built on node:http and the ws package.
 import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -10,18 +10,19 @@ import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOpti
 import { FrameInbox, INBOX_FULL } from './inbox.js';
 import { NodeRequest, NodeResponse, splitUrl } from './ws-http.js';
 
-/** A percent-encoded key of the largest legal size, and room for ordinary headers. */
+/** Fits a percent-encoded key of the maximum size in addition to ordinary headers. */
 const HEAD_BYTES_MAX = 32 * 1024;
 const HEAD_TIMEOUT_MS = 10_000;
-/** How often Node looks for connections whose request is late. */
+/** The interval at which node:http checks for requests that have timed out. */
 const LATE_CHECK_MS = 2_000;
 
 /**
- * Node takes every Upgrade header for the end of HTTP. Whoever offers another protocol than WebSocket (curl --http2, Java's HttpClient) is
- * answered in HTTP/1.1, as RFC 9110, 7.8 allows.
+ * Hides Upgrade headers for protocols other than WebSocket from node:http, which would otherwise stop parsing HTTP.
+ * Clients that offer h2c (curl --http2, Java's HttpClient) then get an HTTP/1.1 response, as RFC 9110, section 7.8
+ * allows.
  */
 class Incoming extends IncomingMessage {
-  declare isOffered: boolean; // set before fields are made
+  declare isOffered: boolean; // `declare`, because the base constructor sets it before fields are initialized
 
   get upgrade(): boolean {
     return this.isOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
@@ -32,7 +33,7 @@ class Incoming extends IncomingMessage {
   }
 }
 
-/** @throws EraftError ERAFT_PORT_IN_USE, ERAFT_IO (an address of another machine, a port that needs privileges) */
+/** @throws EraftError ERAFT_PORT_IN_USE; ERAFT_IO if the address is not local or the port requires privileges. */
 export async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
   const front = new NodeFront(options, handlers);
   await front.listen();
@@ -48,7 +49,7 @@ class NodeFront implements Front {
   readonly #connections = new Set<NodeConnection>();
   readonly #answers = new WeakMap<Socket, Set<NodeResponse>>();
   readonly #heartbeat: NodeJS.Timeout;
-  /** Of clients with certificates: reading one costs more than a request. */
+  /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
   readonly #names = new WeakMap<Socket, string | undefined>();
   #gate: Gate | undefined;
   #closed: Promise<void> | undefined;
@@ -60,7 +61,8 @@ class NodeFront implements Front {
       IncomingMessage: Incoming,
       maxHeaderSize: HEAD_BYTES_MAX,
       headersTimeout: HEAD_TIMEOUT_MS,
-      requestTimeout: Math.max(HEAD_TIMEOUT_MS, 2 * options.httpRequestMs), // of bodies that nobody wants; see ArrivingBody
+      // Covers bodies that no handler reads. BodyReader times out the others.
+      requestTimeout: Math.max(HEAD_TIMEOUT_MS, 2 * options.httpRequestMs),
       keepAliveTimeout: options.httpIdleMs,
       connectionsCheckingInterval: LATE_CHECK_MS,
       noDelay: true,
@@ -101,7 +103,10 @@ class NodeFront implements Front {
     });
   }
 
-  /** With TLS, connections go through the gate first. node:http still listens: only then does it look for late requests. */
+  /**
+   * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http remains the
+   * listener, because it enforces request timeouts only while it is listening.
+   */
   #guard(): void {
     const ofHttp = this.#http.listeners('connection');
     const gate = this.#options.tls?.gate({
@@ -136,7 +141,10 @@ class NodeFront implements Front {
     return this.#closed;
   }
 
-  /** A response that waits in a pipeline has no socket yet, and is not told that the peer has left: so it is told here. */
+  /**
+   * Wraps a response, and finishes it when the socket closes. node:http does not do that for pipelined responses that
+   * are still queued, because they have no socket yet.
+   */
   #answer(socket: Socket, response: ServerResponse): NodeResponse {
     let open = this.#answers.get(socket);
     if (open === undefined) {
@@ -155,7 +163,7 @@ class NodeFront implements Front {
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     socket.on('error', () => socket.destroy());
     if (this.#answers.get(request.socket)?.size) {
-      socket.destroy(); // answers that it still has to get would come amid the frames
+      socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
       return;
     }
     const path = splitUrl(request.url ?? '').path;
@@ -164,7 +172,7 @@ class NodeFront implements Front {
         ? this.#handlers.refusal(new NodeRequest(request, this.#options, clientAt(request.socket)))
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
     if (refusal !== undefined) {
-      // No timer of node:http watches it any more.
+      // The timeouts of node:http no longer apply to this socket.
       request.socket.setTimeout(HEAD_TIMEOUT_MS, () => socket.destroy());
       socket.end(refusalOf(refusal), () => socket.destroy());
       return;
@@ -223,7 +231,7 @@ class NodeConnection implements FrontConnection {
     this.#ws.on('pong', () => {
       this.#heard = true;
     });
-    // An error (a frame over the limit, a broken mask) is followed by 'close', which is where it is told.
+    // Errors, such as an oversized frame or a bad mask, are followed by 'close', which reports them.
     this.#ws.on('error', () => undefined);
     this.#ws.on('close', (code) => {
       this.#inbox.clear();
@@ -252,7 +260,7 @@ class NodeConnection implements FrontConnection {
     return false;
   }
 
-  /** Stops the socket too; the frames that it had already read are kept. */
+  /** Also pauses the socket. Frames that were already read from it are queued. */
   pause(): void {
     if (!this.#open) return;
     this.#inbox.pause();
@@ -271,7 +279,10 @@ class NodeConnection implements FrontConnection {
     this.#ws.terminate();
   }
 
-  /** Twice in an idle period: a peer that answered nothing since the last call is gone. A paused one cannot be judged. */
+  /**
+   * Called twice per idle period. Terminates the connection if nothing was received since the previous call. Paused
+   * connections are skipped, because their pongs are not being read.
+   */
   checkPeer(): void {
     if (!this.#open || this.#ws.isPaused) return;
     if (!this.#heard) {

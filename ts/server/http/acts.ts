@@ -1,16 +1,23 @@
-// Which HTTP requests are administrative acts, by the names that they have as frames (ts/kv/access/frame-acts.ts).
+// Audit logging for administrative HTTP requests. Action names match those of frames (ts/kv/access/frame-acts.ts).
 import { EraftError } from '../../base/errors.js';
 import type { Act } from '../../kv/access/audit.js';
 import type { Exchange, Handler } from './exchange.js';
 import { rightsOf } from './users.js';
 
-/** Others are refused, and may be a secret in the wrong place. */
+/** Other parameters are not logged. The handlers reject them, and they could contain a misplaced secret. */
 const PARAMETERS = ['id', 'by', 'count', 'key', 'node', 'nodes', 'force', 'size', 'load', 'name', 'ttlMs', 'retireMs'];
-/** Of a node, a shard or a token. People mistake the token itself for it. */
+/**
+ * Matches the id of a node, shard or token. Other values are not logged, because users may pass the token itself by
+ * mistake.
+ */
 const ID = /^[0-9a-f]{1,12}$/;
 const SHOWN_MAX = 256;
 
-/** The same handler, with a line in the audit. @param subject - the act, or its first part if it has an `op` */
+/**
+ * Wraps `handler` so that each request is written to the audit log.
+ *
+ * @param subject - The action name. The request's `op` parameter, if any, is appended to it.
+ */
 export function audited(subject: string, handler: Handler): Handler {
   return async (exchange) => {
     const tell = exchange.caller.acts(actOf(subject, exchange));

@@ -1,4 +1,5 @@
-// HTTP: for people, curl and other languages. docs/http.md is the description; each path has its handler below.
+// The HTTP API, for curl and for languages without a client library. It is specified in docs/http.md. `buildRoutes`
+// maps each path to its handler.
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { REQUESTS } from '../../base/tracing.js';
@@ -31,7 +32,10 @@ export interface HttpCounts {
   rejected: number;
 }
 
-/** How many may be answered at once, and what they are called. Downloads last, so they take no places of others. */
+/**
+ * Limits the concurrent requests of one class. Long-lived downloads and watches have separate limits, so that they
+ * cannot crowd out short requests.
+ */
 interface Places {
   readonly what: string;
   readonly max: number;
@@ -40,9 +44,9 @@ interface Places {
 
 interface Route {
   readonly handlers: ReadonlyMap<string, Handler>;
-  /** undefined: always answered. */
+  /** Undefined if the route has no concurrency limit. */
   readonly places: Places | undefined;
-  /** 0: no body is looked at. */
+  /** Zero if the route ignores request bodies. */
   readonly bodyBytesMax: number;
 }
 
@@ -61,7 +65,7 @@ export class HttpApi {
   readonly #closing = new AbortController();
   #idle: (() => void) | undefined;
 
-  /** loopback: the server listens on a loopback address alone. */
+  /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
   constructor(limits: ServerLimits, unread: Unread, logger: Logger, loopback: boolean) {
     this.#limits = limits;
     this.#unread = unread;
@@ -74,7 +78,7 @@ export class HttpApi {
     this.#served = served;
   }
 
-  /** Never throws; always sends a response, sooner or later. */
+  /** Handles one request. Never throws, and always sends a response eventually. */
   request(request: FrontRequest, response: FrontResponse): void {
     this.counts.requests += 1;
     this.counts.inFlightNow += 1;
@@ -85,12 +89,12 @@ export class HttpApi {
     });
   }
 
-  /** Why a browser page of another site must not get through, or undefined. */
+  /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
   forbidden(request: Pick<FrontRequest, 'header'>): string | undefined {
     return forbidden(request, this.#loopback, () => this.#served?.service.status().address ?? '');
   }
 
-  /** Refuses new requests, and waits at most `drainMs` for those that are being answered. */
+  /** Rejects new requests, and waits at most `drainMs` for those in flight. */
   async close(): Promise<void> {
     this.#closing.abort();
     if (this.counts.inFlightNow === 0) return;
@@ -114,19 +118,22 @@ export class HttpApi {
     });
   }
 
-  /** @returns the status; that of a stream is 200 */
+  /**
+   * Runs the handler and sends its result or error. Returns the HTTP status, which is always 200 for a streamed
+   * response.
+   */
   async #answer(request: FrontRequest, response: FrontResponse): Promise<number> {
     const abort = new AbortController();
     response.onAborted = () => abort.abort();
     let answer: Answer | undefined;
     try {
-      // No await before the handler is called: a body must be asked for while the request is new.
+      // Do not await anything before this call: the body must be requested in the turn in which the request arrived.
       answer = await this.#handle(request, response, abort.signal);
     } catch (error) {
       answer = answerOf(error, request.header('idempotency-key') !== '');
       if (answer.status === 429) this.counts.rejected += 1;
       if (answer.status === 500 || response.started) {
-        this.#logger.error('an HTTP request failed', {
+        this.#logger.error('HTTP request failed', {
           path: request.path.startsWith(KEY_PATH) ? KEY_PATH : request.path,
           error,
         });
@@ -146,7 +153,8 @@ export class HttpApi {
   }
 
   async #handle(request: FrontRequest, response: FrontResponse, signal: AbortSignal): Promise<Answer | undefined> {
-    // They hold no data. Where the page may do nothing, it has to load to say so.
+    // The web console's files contain no data, so they skip the origin check. The console must load to show why its
+    // requests are rejected.
     if (this.#page.has(request.path) && isGet(request.method)) return this.#page.answer(request);
     const reason = this.forbidden(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
@@ -157,17 +165,17 @@ export class HttpApi {
     const served = this.#served;
     const closing = this.#closing.signal;
     if (served === undefined || closing.aborted) {
-      const state = served === undefined ? 'this replica is still recovering its data' : 'this server is closing';
-      throw new EraftError('ERAFT_UNAVAILABLE', `${state}: call again, or ask another replica`);
+      const state = served === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
+      throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    if (request.path === '/ready') return ready({ served }); // probes carry no secrets
-    // A change that is under way is still answered.
+    if (request.path === '/ready') return ready({ served }); // probes need no authentication
+    // Revoking the credentials aborts reads and watches. A write in flight still gets its response.
     const dismiss = isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = credentialsOf(request.header('authorization'), request.certificate);
     const caller = served.service.access.identify({ door: 'http', from: request, credentials, dismiss });
     if (EraftError.is(caller)) throw caller;
     try {
-      // A request takes its place when all of it is there: who sends slowly holds up nobody.
+      // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, places } = route;
       const body = bodyBytesMax > 0 && WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
       const refusal = caller.refusal(
@@ -189,7 +197,7 @@ export class HttpApi {
   #route(path: string): Route {
     const route = this.#routes.get(path.startsWith(KEY_PATH) ? KEY_QUERY_PATH : path);
     if (route !== undefined) return route;
-    throw new HttpProblem(404, 'PATH_NOT_FOUND', 'not-applied', 'no such path: see docs/http.md for those that exist');
+    throw new HttpProblem(404, 'PATH_NOT_FOUND', 'not-applied', 'no such path; see docs/http.md for the available ones');
   }
 }
 
@@ -199,8 +207,8 @@ function routesOf({
   httpWatchesMax,
   httpBodyBytesMax,
 }: ServerLimits): ReadonlyMap<string, Route> {
-  const requests: Places = { what: 'HTTP requests are being answered', max: httpRequestsMax, taken: 0 };
-  const downloads: Places = { what: 'scans and snapshots are being sent', max: httpDownloadsMax, taken: 0 };
+  const requests: Places = { what: 'HTTP requests are in flight', max: httpRequestsMax, taken: 0 };
+  const downloads: Places = { what: 'scans and snapshot downloads are in flight', max: httpDownloadsMax, taken: 0 };
   const watches: Places = { what: 'watches are open', max: httpWatchesMax, taken: 0 };
   const route = (handlers: Readonly<Record<string, Handler>>, places?: Places, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
@@ -213,7 +221,7 @@ function routesOf({
     [KEY_QUERY_PATH, route(key, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
-    // Places of its own: whoever takes all others can be removed.
+    // A separate limit, so that a user who exhausts the shared one can still be removed.
     [
       '/v1/users',
       route({ GET: listUsers, POST: audited('users', changeUsers) }, { ...requests }, USERS_REQUEST_BYTES_MAX),
@@ -235,7 +243,10 @@ function routesOf({
   ]);
 }
 
-/** Has it answered, in one of the places. */
+/**
+ * Runs `handle` in a slot of `concurrency`, or throws ERAFT_OVERLOADED. Its argument is true if over half of the slots
+ * are in use.
+ */
 async function inPlace(
   places: Places | undefined,
   { share }: Caller,
@@ -243,9 +254,9 @@ async function inPlace(
 ): Promise<Answer | undefined> {
   if (places === undefined) return await handle(false);
   if (places.taken >= places.max)
-    throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, the limit of this server`);
+    throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, which is the limit of this server; retry later`);
   if (share !== undefined && places.taken + share.reserveOf(places) >= places.max)
-    throw new EraftError('ERAFT_OVERLOADED', `${places.taken} ${places.what}, and the rest is kept for other users`);
+    throw new EraftError('ERAFT_OVERLOADED', `${places.taken} ${places.what}, and the remaining capacity is reserved for other users; retry later`);
   places.taken += 1;
   share?.take(places, 1);
   try {
@@ -268,7 +279,7 @@ function notAllowed(method: string, { handlers }: Route): HttpProblem {
 
 async function openSession(exchange: Exchange): Promise<Answer> {
   const { request, served } = exchange;
-  if (request.header('idempotency-key') !== '') throw badRequest('a session is opened without an Idempotency-Key');
+  if (request.header('idempotency-key') !== '') throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
   demandPlace(exchange, query.bytes('key') ?? '');
   const session = await served.idempotent.register(query.bytes('key'), timeoutOf(query));

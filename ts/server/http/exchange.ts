@@ -1,4 +1,4 @@
-// One HTTP request on its way, and what every handler needs.
+// The context that HTTP handlers receive, and helpers that they share.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -18,7 +18,7 @@ import type { Writer } from './writes.js';
 const DEFAULT_TIMEOUT_MS = 5_000;
 const HTTP_TIMEOUT_MS_MAX = 60_000;
 
-/** What the handlers work on, once there is a replica. */
+/** The services that handlers use. They become available when the node has finished recovering its data. */
 export interface Served {
   readonly service: ServedService;
   readonly kv: KeyValue;
@@ -27,57 +27,64 @@ export interface Served {
   readonly write: Writer;
   readonly idempotent: IdempotentWriter;
   status(): Promise<ClusterStatus>;
-  /** The last hour. */
+  /** Returns the metric samples of the last hour. */
   trend(): readonly Point[];
-  /** The text of /metrics, and its content type. */
+  /** Returns the body of /metrics and its content type. */
   metrics(): Promise<{ readonly type: string; readonly text: string }>;
 }
 
-/** One request on its way, with what its handler needs. */
+/** One HTTP request, with its response and the handler's dependencies. */
 export interface Exchange {
   readonly request: FrontRequest;
-  /** All of it; empty for requests that have none. */
+  /** The complete request body, which is empty if the request has none. */
   readonly body: Uint8Array;
   readonly response: FrontResponse;
   readonly served: Served;
   readonly caller: Caller;
   readonly unread: Unread;
-  /** Aborted when the peer leaves. */
+  /** Aborted when the client disconnects. */
   readonly signal: AbortSignal;
-  /** Aborted when the server closes: for what would go on for ever. */
+  /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
-  /** More than half of the places for such requests are taken. */
+  /** True if more than half of the route's concurrency slots are in use. */
   readonly isCrowded: boolean;
 }
 
-/** undefined: the handler has sent the response itself. */
+/** Returns the response to send, or undefined if the handler has sent it itself. */
 export type Handler = (exchange: Exchange) => Promise<Answer | undefined> | Answer;
 
-/** The time that the client allows, `?timeout=` in ms. @throws ERAFT_BAD_REQUEST */
+/** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
 export function timeoutOf(query: Query): number {
   return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
 }
 
-/** Those that wait for a shard without a leader leave half of the places to other shards. @throws ERAFT_OVERLOADED */
+/**
+ * Throws ERAFT_OVERLOADED if the server is busy and the key's shard has no leader. Requests that wait for an election
+ * thus leave half of the concurrency slots to other shards.
+ */
 export function demandPlace({ isCrowded, served }: Exchange, key: Bytes): void {
   if (!isCrowded || !served.service.isLeaderless(key)) return;
   throw new EraftError(
     'ERAFT_OVERLOADED',
-    'the shard of this key has no leader, and many requests wait already. Call again later',
+    'the shard of this key has no leader, and too many requests are already waiting; retry later',
   );
 }
 
-/** The writer that the headers ask for: at a place in a session, or anew. @throws ERAFT_BAD_REQUEST */
+/**
+ * Returns a writer that deduplicates by the request's Idempotency-Key, or the plain writer if that header is absent.
+ *
+ * @throws ERAFT_BAD_REQUEST if the header is malformed.
+ */
 export function writerOf({ request, served }: Exchange): Writer {
   const key = parseIdempotencyKey(request.header('idempotency-key'));
   if (key === undefined) return served.write;
   return (write, options) => served.idempotent.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 }
 
-/** The largest body that is a value. */
+/** The size limit of a request body that holds one value. */
 export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
 
-/** Sends a part of a response that is streamed, and waits until the peer has read enough for the next one. */
+/** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
 export async function deliver({ response, unread, caller }: Exchange, chunk: string | Uint8Array): Promise<void> {
   caller.sent(chunk.length);
   if (response.write(chunk)) return;
@@ -86,7 +93,7 @@ export async function deliver({ response, unread, caller }: Exchange, chunk: str
   unread.set(response, 0, () => undefined);
 }
 
-/** Answers HEAD where the body would be streamed: nothing is read for it. */
+/** Responds to a HEAD request for a streamed resource, without reading any data. */
 export function headAlone({ response }: Exchange, headers: ResponseHeaders): undefined {
   response.start(200, headers);
   response.end();

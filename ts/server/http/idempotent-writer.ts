@@ -1,12 +1,13 @@
-// Exactly-once for HTTP: the client names the place of its write in a replicated session.
+// Exactly-once writes over HTTP. An Idempotency-Key names a replicated session and a sequence number in it.
 //
-// SAFETY: a request with the same Idempotency-Key is executed at most once, whichever replica gets each copy.
-// Claim:   of all requests with the key `s-n`, at most one changes data, over restarts, crashes and changes of leader.
-// Why:     the key is a place in the session table, which is replicated state: batch n of session s applies only if it is
-//          one more than the session's last, and a known one is answered from the table. Nothing is remembered here.
-// Rests:   a session stays in the group that it was opened in, which the key names. Session ids are revisions, so one that is unknown has expired and is never new; sequences have no gaps. The secret in
-//          the key keeps everybody else out of the session (native/core/src/store/drafts.rs).
-// Checked: test/server/idempotency.test.ts (copies at once, after a restart, at another replica).
+// SAFETY: requests with the same Idempotency-Key are executed at most once, whichever nodes receive them.
+// Claim:   of all requests with the key `s-n`, at most one changes data, even across crashes and leader changes.
+// Why:     the session table is replicated state. Batch n of session s is applied only if n follows the session's last
+//          sequence number, and a repeated batch gets its result from the table. This class keeps no such state.
+// Assumes: a session stays in the group that opened it, which the key names. Session ids are revisions and are never
+//          reused, so an unknown session has expired. Sequence numbers have no gaps. The secret in the key keeps other
+//          clients out of the session (native/core/src/store/drafts.rs).
+// Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
@@ -37,11 +38,11 @@ import { HttpProblem } from './problem.js';
 import { badRequest } from './text.js';
 import type { FailedCondition, Outcome, Write } from './writes.js';
 
-/** A session remembers the results of so many of its last keys. */
+/** The number of most recent writes whose results a session retains. */
 const KEYS_REMEMBERED = 16;
 const NOTHING = new Uint8Array(0);
 const KEY_BYTES_MAX = 1 * KiB;
-const EXPIRED = 'the session of this Idempotency-Key has expired: whether the write was executed can no longer be told';
+const EXPIRED = 'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
 export interface IdempotencyKey {
   readonly group: number;
@@ -49,7 +50,11 @@ export interface IdempotencyKey {
   readonly sequence: number;
 }
 
-/** @returns undefined when the header is absent. @throws ERAFT_BAD_REQUEST for a key that this server did not give out */
+/**
+ * Parses a header of the form `[group.]id-secret-sequence`. Returns undefined if the header is empty.
+ *
+ * @throws ERAFT_BAD_REQUEST if the header has another form.
+ */
 export function parseIdempotencyKey(header: string): IdempotencyKey | undefined {
   if (header === '') return undefined;
   const match =
@@ -64,8 +69,8 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
   if (areNumbers && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
     return { group, session: { id, secret }, sequence };
   throw badRequest(
-    'Idempotency-Key must be <session>-<number>, from POST /v1/sessions: number 1 for the first write of a session, ' +
-      'then 2, 3 and so on. A key made up by the client could not be told from a new one after a failover',
+    'Idempotency-Key must be <session>-<number>, with a session from POST /v1/sessions and the numbers 1, 2, 3, ... ' +
+      'for its writes. Arbitrary keys are not supported, because they could not be deduplicated after a failover',
   );
 }
 
@@ -80,7 +85,7 @@ interface Question<T> {
 
 interface Waiting {
   readonly answerKind: number;
-  /** Throws when it is malformed. */
+  /** Decodes the response and resolves the request. Throws if the response is malformed. */
   answer(body: Uint8Array): void;
   reject(error: EraftError): void;
 }
@@ -92,10 +97,10 @@ export class IdempotentWriter implements Requester {
   readonly #clock: Clock;
   readonly #waiting = new NumberMap<Waiting>();
   #lastRequest = 0;
-  /** The newest that was asked for. */
+  /** The most recently fetched shard map. */
   #map: ShardMap = FIRST_MAP;
 
-  /** random: of secrets. Others for tests in virtual time. */
+  /** `random` generates the session secrets. Tests replace it and `clock` to run deterministically. */
   constructor(service: Pick<ServedService, 'handle'>, random?: Random, clock = systemClock({ keepAlive: false })) {
     this.#clock = clock;
     this.#service = service;
@@ -103,22 +108,24 @@ export class IdempotentWriter implements Requester {
   }
 
   /**
-   * Opens a session in the shard that has `key`; undefined: in the first one. Writes to other shards take longer.
+   * Opens a session in the shard that contains `key`, or in the first shard if `key` is undefined. Writes to other
+   * shards also work, but take longer.
    *
-   * @returns it, and its first key is `<session>-1`: its group if that is not group 1, its id and its secret
+   * @returns The session's name, `[group.]id-secret`, without the group for the meta group. The first Idempotency-Key
+   *   is `<name>-1`.
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
-    // A group takes sessions also when the key has left it: only the map tells that.
+    // Fetch the map first, because a group also accepts the session if a split has moved `key` to another shard.
     await this.#askMap(timeoutMs);
     const session = await this.#open(key ?? NOTHING, timeoutMs);
     if (session !== undefined) return session;
     await this.#askMap(timeoutMs);
     const other = await this.#open(key ?? NOTHING, timeoutMs);
     if (other !== undefined) return other;
-    throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this session is being split: call again');
+    throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this session is being split; retry');
   }
 
-  /** @returns undefined when the group has no keys of users any more */
+  /** Returns the new session's name, or undefined if the group no longer has any user keys. */
   async #open(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
     const group = this.#map.shards[placeOf(this.#map, key)]?.group ?? DEFAULT_GROUP;
     const secret = drawSecret(this.#random);
@@ -137,10 +144,12 @@ export class IdempotentWriter implements Requester {
   }
 
   /**
-   * Executes the write as number `key.sequence` of its session, or returns what it did the first time.
+   * Executes the write as number `key.sequence` of its session. If it was already executed, returns the original
+   * result.
    *
-   * @throws EraftError ERAFT_SESSION_EXPIRED, ERAFT_SEQUENCE_GAP and those of any write
-   * @throws HttpProblem RESULT_FORGOTTEN: executed long ago; SESSION_FOREIGN: the key was not given out for this session
+   * @throws EraftError ERAFT_SESSION_EXPIRED, ERAFT_SEQUENCE_GAP, or any error of an ordinary write.
+   * @throws HttpProblem RESULT_FORGOTTEN if the original result is no longer retained; SESSION_FOREIGN if the secret is
+   *   wrong.
    */
   async write(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<Outcome> {
     try {
@@ -149,11 +158,15 @@ export class IdempotentWriter implements Requester {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === DEFAULT_GROUP) throw error;
       await this.#askMap(timeoutMs);
       if (this.#map.shards.some(({ group }) => group === key.group)) throw error;
-      throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED); // groups stay: that one was in a cluster of which this is a copy
+      // Groups are never deleted, so the session belongs to the cluster from which this one was restored.
+      throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED);
     }
   }
 
-  /** As a plain write; if its keys are elsewhere, as a transaction whose home is the group of the session. */
+  /**
+   * Sends the write to the session's group. If that shard does not have all keys or they are locked, retries it as a
+   * cross-shard transaction that the same group coordinates.
+   */
   async #execute(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
     for (let flags = 0, leftMs = timeoutMs; ; flags = COMMAND_FLAG.wide) {
@@ -163,7 +176,7 @@ export class IdempotentWriter implements Requester {
         const result = await this.#write(frame, key.group, leftMs);
         if (result.status !== BATCH_STATUS.notHere && result.status !== BATCH_STATUS.heldUp) return result;
         if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.notHere))
-          throw new EraftError('ERAFT_UNAVAILABLE', 'the keys cannot be had at the moment: call again');
+          throw new EraftError('ERAFT_UNAVAILABLE', 'the keys are temporarily locked or moving to another shard; retry');
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
       }
@@ -178,9 +191,9 @@ export class IdempotentWriter implements Requester {
     try {
       if (kind === waiting.answerKind) waiting.answer(frameBody(copyOf(frame, 0, frame.length)));
       else if (kind === FRAME.error) waiting.reject(decodeError(frameBody(frame)));
-      else waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `a request was answered by a frame of kind ${kind}`));
+      else waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `unexpected response frame of kind ${kind}`));
     } catch (error) {
-      waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the answer to a request is malformed', { cause: error }));
+      waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', 'received a malformed response', { cause: error }));
     }
   }
 
@@ -200,7 +213,7 @@ export class IdempotentWriter implements Requester {
   }
 }
 
-/** The same write always gives the same bytes. */
+/** The encoding is deterministic, so a retried write produces identical bytes. */
 function frameOfWrite({ operations, when }: Write, flags: number): Buffer {
   const scratch = new CommandScratch();
   const parts = operations.length + when.length;
@@ -232,15 +245,15 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
   }
   if (result.status === BATCH_STATUS.foreign) {
     const text =
-      'this Idempotency-Key belongs to a session of somebody else, nothing was written: use the keys of your own, from POST /v1/sessions';
+      'this Idempotency-Key belongs to the session of another client, and nothing was written; open your own session with POST /v1/sessions';
     throw new HttpProblem(403, 'SESSION_FOREIGN', 'not-applied', text);
   }
   if (result.status === BATCH_STATUS.gap) {
-    const text = `an earlier key of this session was never used; the next one ends in ${result.lastSequence + 1}`;
+    const text = `this Idempotency-Key skips a number; the next key of the session must end in ${result.lastSequence + 1}`;
     throw new EraftError('ERAFT_SEQUENCE_GAP', text);
   }
   if (result.status === BATCH_STATUS.forgotten) {
-    const text = `executed, once; its result is no longer kept, since it is large or ${KEYS_REMEMBERED} later keys were used`;
+    const text = `the write was executed once, but its result is no longer retained, because it is large or ${KEYS_REMEMBERED} later keys were used`;
     throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', text);
   }
   if (!result.next()) return { ok: true, revision: result.firstRevision };
@@ -251,14 +264,14 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
     case COMMAND_STATUS.notANumber:
       throw new EraftError(
         'ERAFT_NOT_A_NUMBER',
-        'the value is not a whole number in decimal digits: nothing was written',
+        'the stored value is not a decimal integer; nothing was written',
       );
     case COMMAND_STATUS.overLimit:
-      throw new EraftError('ERAFT_OUT_OF_RANGE', 'the result would be over a limit: nothing was written');
+      throw new EraftError('ERAFT_OUT_OF_RANGE', 'the result would exceed the value size limit or the safe integer range; nothing was written');
     case COMMAND_STATUS.tooMuchWork:
       throw new EraftError(
         'ERAFT_OVERLOADED',
-        'others that came with it had too much to do: send it again with the next key of the session',
+        'other writes in the same log entry exhausted its cost budget; retry with the next Idempotency-Key of the session',
       );
     default:
   }

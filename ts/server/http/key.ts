@@ -1,5 +1,5 @@
-// GET, PUT, DELETE and POST on one key: /v1/kv/{percent-encoded key}, or /v1/kv?key={percent-encoded key}, which carries every key:
-// many clients take dots out of a path before they send it, also encoded ones.
+// GET, PUT, DELETE and POST on one key, at /v1/kv/{key} or /v1/kv?key={key}, with the key percent-encoded. Only the
+// second form works for every key, because many clients remove dot segments from a path, even encoded ones.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { demandPlace, type Exchange, timeoutOf, writerOf } from './exchange.js';
@@ -9,7 +9,10 @@ import { conditionFailed, type Write } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
-/** A value has the origin of the page: no browser may take it for a script, a style or a document. */
+/**
+ * Values are served from the web console's origin, so a browser must never interpret one as a script, style or
+ * document.
+ */
 const NO_CODE = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
 const NUMBER_BYTES_MAX = 1_024;
 
@@ -26,14 +29,14 @@ export async function keyRequest(exchange: Exchange): Promise<Answer> {
   }
 }
 
-/** The key, and the other parameters. @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED */
+/** Returns the key from the path or query, and the other parameters. @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED */
 function keyOf(exchange: Exchange, known: readonly string[]): { key: Uint8Array; query: Query } {
   const { request } = exchange;
   const inPath =
     request.path === KEY_QUERY_PATH ? undefined : percentDecode(request.path.slice(KEY_PATH.length), 'key');
   const query = new Query(request.query, inPath === undefined ? ['key', ...known] : known);
   const key = inPath ?? query.bytes('key');
-  if (key === undefined) throw badRequest('parameter key is missing: /v1/kv?key=…, or /v1/kv/…');
+  if (key === undefined) throw badRequest('the key is missing; use /v1/kv?key=… or /v1/kv/…');
   demandPlace(exchange, key);
   return { key, query };
 }
@@ -48,7 +51,7 @@ async function get(exchange: Exchange): Promise<Answer> {
     signal,
     ...(minRevision === undefined ? {} : { minRevision }),
   });
-  if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', null, 'there is no such key');
+  if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', null, 'key not found');
   const headers = { ETag: `"${entry.revision}"`, ...NO_CODE };
   const known = request.header('if-none-match');
   if (known.split(',').some((tag) => tag.trim() === headers.ETag)) return { status: 304, headers, body: '' };
@@ -69,17 +72,17 @@ async function remove(exchange: Exchange): Promise<Answer> {
 async function modify(exchange: Exchange): Promise<Answer> {
   const { key, query } = keyOf(exchange, ['op', 'ttlMs', 'timeout']);
   if (conditions(exchange, key).length > 0)
-    throw badRequest('If-Match and If-None-Match belong to GET, PUT and DELETE');
+    throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE');
   if (query.text('op') === 'touch') return touch(exchange, query, key);
   return write(exchange, query, { operations: [operation(query, key, exchange.body)], when: [] });
 }
 
-/** It may be repeated as it is, so it has no place in a session. */
+/** Sets or clears a key's TTL. That is safe to repeat, so it does not use a session. */
 async function touch({ request, served, signal }: Exchange, query: Query, key: Uint8Array): Promise<Answer> {
-  if (request.header('idempotency-key') !== '') throw badRequest('touch takes no Idempotency-Key: just send it again');
+  if (request.header('idempotency-key') !== '') throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
   const ttlMs = query.text('ttlMs') === 'never' ? null : query.neededInteger('ttlMs', Number.MAX_SAFE_INTEGER);
   if (await served.kv.touch(key, ttlMs, { timeoutMs: timeoutOf(query), signal })) return json(200, { ok: true });
-  throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'there is no such key');
+  throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'key not found');
 }
 
 function ttlOf(query: Query): number | undefined {
@@ -89,10 +92,10 @@ function ttlOf(query: Query): number | undefined {
 function operation(query: Query, key: Uint8Array, body: Uint8Array): Operation {
   const op = query.text('op');
   const ttlMs = ttlOf(query);
-  if (op === 'append' && ttlMs !== undefined) throw badRequest('append takes no ttlMs: the key keeps its time');
+  if (op === 'append' && ttlMs !== undefined) throw badRequest('append does not accept ttlMs; the key keeps its current TTL');
   if (op === 'append') return { append: key, value: body };
   if (op !== 'increment') throw badRequest('parameter op must be append, increment or touch');
-  if (body.length > NUMBER_BYTES_MAX) throw badRequest('the body of an increment must be a whole number');
+  if (body.length > NUMBER_BYTES_MAX) throw badRequest('the body of an increment must be an integer');
   const digits = toLatin1(body).trim();
   const max = Number.MAX_SAFE_INTEGER;
   return { increment: key, ttlMs, by: digits === '' ? 1 : integerIn(digits, -max, max, 'the body of an increment') };

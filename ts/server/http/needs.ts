@@ -1,4 +1,4 @@
-// What a caller must be allowed to do for an HTTP request. A path that is not named here is for administrators.
+// Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 import { operationCommand } from '../../client/options.js';
 import { BOUNDS, rangeOf } from '../../client/range.js';
 import { ADMIN, asStale, type Need, needOfKey, OBSERVE } from '../../kv/access/access.js';
@@ -11,7 +11,7 @@ import { parseTransaction } from './transact.js';
 export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'body'>): readonly Need[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
-  // Parameters that a path does not have are refused by its handler.
+  // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
   const asAsked = (need: Need): Need[] => (query.text('consistency') === 'stale' ? asStale([need]) : [need]);
   if (path.startsWith(KEY_PATH)) return asAsked(needOfKey(right, percentDecode(path.slice(KEY_PATH.length), 'key')));

@@ -1,4 +1,4 @@
-// /v1/cluster/nodes: who belongs to the cluster, and how that is changed.
+// /v1/cluster/nodes: lists the cluster's nodes and changes its membership.
 import { UINT32_MAX } from '../../base/limits.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';

@@ -1,39 +1,44 @@
-// Keeps web pages out, except our own. On loopback eraft asks for no credentials, and a browser shows its client certificate unasked. So
-// every page that the user has open could otherwise write: forms and scripts reach 127.0.0.1, and WebSockets know no same-origin rule.
+// Rejects requests from web pages other than the node's own console (cross-site request forgery). eraft requires no
+// credentials on loopback, and browsers present client certificates automatically. Without this check, any open page
+// could write: forms and scripts can reach 127.0.0.1, and WebSockets have no same-origin policy.
 import { isIP } from 'node:net';
 import type { FrontRequest } from '../fronts/front.js';
 
 type Head = Pick<FrontRequest, 'header'>;
 
 /**
- * @param loopback - the server listens on a loopback address: then a foreign host name means that somebody's DNS points
- *   at 127.0.0.1 (DNS rebinding)
- * @param advertised - where clients are told to reach this node
- * @returns why the request is refused, or undefined
+ * Returns the reason to reject the request, or undefined if it is allowed.
+ *
+ * @param isLoopbackOnly - True if the server listens only on a loopback address. Any other host name then indicates DNS
+ *   rebinding: an attacker's name that resolves to 127.0.0.1.
+ * @param advertisedAddress - Returns the address that this node advertises to clients.
  */
 export function forbidden(request: Head, loopback: boolean, advertised: () => string): string | undefined {
   const origin = request.header('origin');
   if (origin !== '' && !isOwnPage(request, origin, advertised)) {
     const advice =
-      'open the page of this node by its IP address, by the name that it advertises, or over HTTPS. A proxy must pass on the header Host, with its port';
-    return `requests from other web pages are refused (Origin: ${origin.slice(0, 100)}): ${advice}`;
+      'open the web console by the IP address or advertised name of this node, or over HTTPS. A proxy must forward the Host header, including its port';
+    return `cross-origin requests are not allowed (Origin: ${origin.slice(0, 100)}); ${advice}`;
   }
-  // Images, scripts and frames name no origin. A link may be followed: the other page learns nothing by that.
+  // Requests for images, scripts and frames have no Origin header. Following a link is allowed, because the linking
+  // page cannot read the response.
   if (request.header('sec-fetch-site').endsWith('-site') && request.header('sec-fetch-dest') !== 'document')
-    return 'requests from other web pages are refused';
+    return 'cross-origin requests are not allowed';
   const name = hostName(request.header('host'));
   if (!loopback || name === '' || needsNoDns(name)) return undefined;
-  return `this server can be reached from this machine only, and refuses the host name ${name.slice(0, 100)}: use localhost or 127.0.0.1`;
+  return `this server listens only on loopback and does not accept the host name ${name.slice(0, 100)}; use localhost or 127.0.0.1`;
 }
 
-// SAFETY: which page may write.
-// Claim:   only a page that came from this server.
-// Why:     that Origin equals Host is not enough: a stranger can serve a page under a name, and then point the name here. So the name
-//          must be none that a stranger has; or the browser says that the request stays within one HTTPS origin, whose certificate it has checked.
-// Rests:   pages cannot set Origin, Host and Sec-Fetch-Site.
-// Checked: test/server/origin.test.ts; test/page/store.test.ts in a browser.
+// SAFETY: decides which web pages may send requests.
+// Claim:   only a page that this server has served is accepted.
+// Why:     Origin equal to Host is not enough, because an attacker can serve a page under a name and then point that
+//          name at this server. So either the name is one that an attacker cannot control (an IP address, localhost or
+//          the advertised name), or the browser reports a same-origin HTTPS request, for which it has verified the
+//          certificate.
+// Assumes: pages cannot set the Origin, Host and Sec-Fetch-Site headers.
+// Tested:  test/server/origin.test.ts; test/page/store.test.ts in a browser.
 function isOwnPage(request: Head, origin: string, advertised: () => string): boolean {
-  if (request.header('upgrade') !== '') return false; // ours opens no WebSocket
+  if (request.header('upgrade') !== '') return false; // the web console opens no WebSocket
   if (origin.startsWith('https://')) return request.header('sec-fetch-site') === 'same-origin';
   const host = request.header('host');
   if (origin !== `http://${host}` || request.header('sec-fetch-site').endsWith('-site')) return false;
@@ -44,7 +49,7 @@ function needsNoDns(name: string): boolean {
   return name === 'localhost' || name.endsWith('.localhost') || isIP(name) !== 0;
 }
 
-/** Without the port and the brackets of IPv6. */
+/** Returns the host of a Host header, without the port and without IPv6 brackets. */
 function hostName(header: string): string {
   const bracketed = /^\[([^\]]*)\]/.exec(header);
   return bracketed?.[1] ?? header.replace(/:\d*$/, '').toLowerCase();

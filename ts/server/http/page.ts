@@ -1,4 +1,5 @@
-// The files of the page, as the build has made them of page/. They hold no data, so everybody may have them: also who has yet to sign in.
+// Serves the built files of the web console. They contain no data and are needed to sign in, so they require no
+// authentication.
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
@@ -13,7 +14,9 @@ const TYPES: ReadonlyMap<string, string> = new Map([
   ['/icon.svg', 'image/svg+xml'],
 ]);
 
-/** The page shows keys and values that anybody may have written, while it holds the token of an administrator. */
+/**
+ * The policy is strict, because the console displays untrusted keys and values while it holds an administrator's token.
+ */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -48,7 +51,7 @@ export class PageFiles {
     return TYPES.has(path);
   }
 
-  /** Only for a path that it `has`. */
+  /** Returns the requested file. `has(request.path)` must be true. */
   async answer(request: FrontRequest): Promise<Answer> {
     const { path } = request;
     const loading = this.#loaded.get(path) ?? this.#load(path);
@@ -63,7 +66,7 @@ export class PageFiles {
   #load(path: string): Promise<Loaded> {
     return load(path === '/' ? '/index.html' : path).catch(() => {
       this.#loaded.delete(path);
-      const why = 'the files of the page cannot be read: if your program is bundled, leave eraft out of the bundle';
+      const why = 'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
       throw new HttpProblem(404, 'PATH_NOT_FOUND', null, why);
     });
   }

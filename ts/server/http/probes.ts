@@ -1,15 +1,18 @@
-// What tells how this replica is: answered whatever else is going on, so nothing here waits for a place or for the store.
+// Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
+// /v1/trend has a concurrency limit.
 import type { Exchange, Served } from './exchange.js';
 import { type Answer, json, text } from './problem.js';
 import { Query } from './text.js';
 
-/** The process answers. Recovering is healthy, a failed replica is not. */
+/** The liveness probe. A node that is still recovering is healthy, and a failed node is not. */
 export function health(served: Served | undefined): Answer {
   const role = served?.service.status().role;
   return role === 'failed' ? text(503, 'failed\n') : text(200, 'ok\n');
 }
 
-/** Ready to serve: a leader is known, and this replica is in good order. */
+/**
+ * The readiness probe. It succeeds if a leader is known and this node is an initialized, working member of the cluster.
+ */
 export function ready({ served }: Pick<Exchange, 'served'>): Answer {
   const { role } = served.service.status();
   const { id } = served.service.leader;

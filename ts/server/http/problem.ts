@@ -1,8 +1,11 @@
-// Errors as HTTP says them: a status, and a JSON body that always has `code` and `outcome`.
+// Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`.
 import { EraftError, type ErrorCode, type Outcome } from '../../base/errors.js';
 import type { ResponseHeaders } from '../fronts/front.js';
 
-/** What only HTTP has a name for. KeyValue answers these with plain results. */
+/**
+ * Error codes that exist only in the HTTP API. KeyValue reports a missing key or a failed condition as an ordinary
+ * result.
+ */
 export type HttpCode =
   | 'KEY_NOT_FOUND'
   | 'CONDITION_FAILED'
@@ -19,7 +22,7 @@ export interface Answer {
   readonly body: string | Uint8Array;
 }
 
-/** Thrown by a handler to answer with something else than success. */
+/** An error that a handler throws to respond with a specific HTTP status. */
 export class HttpProblem extends Error {
   readonly status: number;
   readonly code: HttpCode;
@@ -92,7 +95,10 @@ const STATUS: Readonly<Record<ErrorCode, number>> = {
 const RETRY_AFTER_SECONDS = '1';
 
 /**
- * @param repeatable - the request had an Idempotency-Key: sending it again is safe even when its outcome is unknown
+ * Returns the response for an error.
+ *
+ * @param isIdempotent - True if the request had an Idempotency-Key, which makes a retry safe even if the outcome is
+ *   unknown.
  */
 export function answerOf(error: unknown, repeatable = false): Answer {
   if (error instanceof HttpProblem) {
@@ -117,7 +123,10 @@ export function answerOf(error: unknown, repeatable = false): Answer {
   return json(status, body, headers);
 }
 
-/** A defect of the server, which must not stop it. Arguments are checked before they reach KeyValue. */
+/**
+ * Returns status 500 for an unexpected exception. Handlers validate their arguments, so it indicates a bug in the
+ * server.
+ */
 function answerOfStranger(error: unknown): Answer {
   const message = error instanceof Error ? error.message : String(error);
   return json(500, { code: 'ERAFT_FAILED', message, outcome: 'unknown', retryable: false });

@@ -1,4 +1,4 @@
-// GET /v1/scan: a range as NDJSON, one entry a line, page after page at the speed of the reader.
+// GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { deliver, demandPlace, type Exchange, headAlone, timeoutOf } from './exchange.js';
@@ -21,8 +21,9 @@ const CHUNK_CHARS = 64 * 1024;
 const HEADERS = { 'Content-Type': 'application/x-ndjson' };
 
 /**
- * The head is sent with the first page, so an error before it is an ordinary error response. A later one becomes a last
- * line with `error`, and the connection is broken off: who has read to a proper end has everything.
+ * The headers are sent with the first page, so an earlier error is an ordinary error response. A later error is sent as
+ * a last line with an `error` field, and the connection is aborted. A response that ends normally is therefore
+ * complete.
  */
 export async function scan(exchange: Exchange): Promise<Answer | undefined> {
   const { request, response, served, signal } = exchange;

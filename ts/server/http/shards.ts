@@ -1,4 +1,4 @@
-// /v1/cluster/shards: which shards there are, where they live, and how that is changed.
+// /v1/cluster/shards: lists the shards with their placement, and splits or moves them.
 
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster, Configuration } from '../../client/admin/cluster.js';
@@ -58,7 +58,7 @@ async function move(cluster: Cluster, query: Query, options: CallOptions): Promi
   const to = nodesOf(query);
   const doubt = query.flag('force') ? '' : doubtOfMove(await cluster.shards(options), id, to);
   if (doubt === '') return await cluster.move(id, to, options);
-  throw badRequest(`${doubt}, and could not be used while one of its nodes is away: name three, or add force=true`);
+  throw badRequest(`${doubt}, and would be unavailable while one of its nodes is down; list three nodes, or add force=true`);
 }
 
 function answer(configuration: Configuration): Answer {
@@ -73,6 +73,6 @@ function limitsOf(query: Query): Partial<SplitLimits> {
 
 function nodesOf(query: Query): number[] {
   const list = Buffer.from(query.needed('nodes')).toString('utf8').split(',');
-  if (list.length > VOTERS_MAX) throw badRequest(`nodes has ${list.length} ids; at most ${VOTERS_MAX}`);
-  return [...new Set(list.map((id) => integerIn(id, 1, UINT32_MAX, 'each of nodes')))];
+  if (list.length > VOTERS_MAX) throw badRequest(`parameter nodes has ${list.length} ids; the limit is ${VOTERS_MAX}`);
+  return [...new Set(list.map((id) => integerIn(id, 1, UINT32_MAX, 'each id in parameter nodes')))];
 }

@@ -1,10 +1,10 @@
-// /v1/snapshot: POST has this replica make one; GET streams one of now, the bytes of a backup (docs/snapshot-format.md).
+// /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/snapshot-format.md).
 import { now } from '../../base/timers.js';
 import { deliver, type Exchange, headAlone, timeoutOf } from './exchange.js';
 import { type Answer, json } from './problem.js';
 import { Query } from './text.js';
 
-/** What `POST /v1/snapshot` answers. */
+/** The response body of `POST /v1/snapshot`. */
 export interface SnapshotFacts {
   readonly id: string;
   readonly index: number;
@@ -12,7 +12,7 @@ export interface SnapshotFacts {
   readonly bytes: number;
 }
 
-/** Any key: what counts is that there is a leader. */
+/** An arbitrary key. Reading it confirms that a leader is available. */
 const NO_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
@@ -24,17 +24,18 @@ export async function makeSnapshot({ request, served }: Exchange): Promise<Answe
 }
 
 /**
- * Every write that was answered before is in it, whichever replica is asked. The first byte comes at once, and the rest as quickly
- * as it is read: however large the store is, who waits sees that it goes on.
- * After the head has gone, whatever fails breaks the connection off: who has read to a proper end has the whole file.
+ * Streams a backup that contains every write acknowledged before the request, whichever node serves it. The stream
+ * starts at once and follows the client's pace, so the client sees progress however large the store is.
+ *
+ * A failure after the headers were sent aborts the connection, so a response that ends normally is a complete backup.
  */
 export async function streamSnapshot(exchange: Exchange): Promise<Answer | undefined> {
   const { request, response, served, signal } = exchange;
   const timeoutMs = timeoutOf(new Query(request.query, ['timeout']));
   const { service } = served;
-  await served.kv.get(NO_KEY, { timeoutMs, signal }); // in time, or not at all
+  await served.kv.get(NO_KEY, { timeoutMs, signal }); // fails before the headers are sent
   if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  let until = now() + timeoutMs; // a shard that is away is waited for no longer
+  let until = now() + timeoutMs; // limits each wait for an unavailable shard
   for await (const bytes of service.backup(() => !signal.aborted && now() < until)) {
     if (!response.started) response.start(200, HEADERS);
     await deliver(exchange, bytes);

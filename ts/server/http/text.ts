@@ -1,4 +1,4 @@
-// Bytes in URLs, headers and JSON.
+// Parses and validates the bytes and numbers in URLs, headers and JSON bodies.
 import { isWellFormed } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 
@@ -6,9 +6,13 @@ export function badRequest(message: string): EraftError {
   return new EraftError('ERAFT_BAD_REQUEST', message);
 }
 
-/** The bytes that percent-encoded text stands for. @throws ERAFT_BAD_REQUEST, also for characters that must be encoded */
+/**
+ * Decodes percent-encoded text. `label` names it in error messages.
+ *
+ * @throws ERAFT_BAD_REQUEST if an escape is malformed, or a character is not printable ASCII.
+ */
 export function percentDecode(text: string, what: string): Uint8Array {
-  if (!/^[\x21-\x7e]*$/.test(text)) throw badRequest(`${what}: characters beyond ASCII must be percent-encoded`);
+  if (!/^[\x21-\x7e]*$/.test(text)) throw badRequest(`${what}: spaces, control characters and non-ASCII characters must be percent-encoded`);
   const source = Buffer.from(text, 'latin1');
   const bytes = new Uint8Array(source.length);
   let length = 0;
@@ -38,13 +42,13 @@ function hexDigit(byte: number | undefined): number {
 export class Query {
   readonly #values = new Map<string, Uint8Array>();
 
-  /** @throws ERAFT_BAD_REQUEST for a parameter that is not in `known`, and one that is given twice */
+  /** @throws ERAFT_BAD_REQUEST if a parameter is repeated or is not in `allowedNames`. */
   constructor(text: string, known: readonly string[]) {
     for (const part of text.split('&')) {
       if (part === '') continue;
       const [name, value] = splitOnce(part.replaceAll('+', '%20'), '=');
       if (!known.includes(name)) {
-        throw badRequest(`unknown parameter ${JSON.stringify(name)}; known here: ${known.join(', ') || 'none'}`);
+        throw badRequest(`unknown parameter ${JSON.stringify(name)}; allowed: ${known.join(', ') || 'none'}`);
       }
       if (this.#values.has(name)) throw badRequest(`parameter ${name} is given twice`);
       this.#values.set(name, percentDecode(value, `parameter ${name}`));
@@ -55,7 +59,7 @@ export class Query {
     return this.#values.get(name);
   }
 
-  /** Those of these parameters that are there. */
+  /** Returns the parameters in `names` that are present. */
   given(names: readonly string[]): Record<string, Uint8Array> {
     return Object.fromEntries([...this.#values].filter(([name]) => names.includes(name)));
   }
@@ -65,32 +69,35 @@ export class Query {
     return bytes === undefined ? undefined : Buffer.from(bytes).toString('utf8');
   }
 
-  /** @throws ERAFT_BAD_REQUEST unless it is absent, or a whole number from `min` to `max` */
+  /**
+   * Returns undefined if the parameter is absent. @throws ERAFT_BAD_REQUEST unless it is an integer from `min` to
+   * `max`.
+   */
   integer(name: string, min: number, max: number): number | undefined {
     const text = this.text(name);
     return text === undefined ? undefined : integerIn(text, min, max, `parameter ${name}`);
   }
 
-  /** @throws ERAFT_BAD_REQUEST when it is absent */
+  /** @throws ERAFT_BAD_REQUEST if the parameter is absent. */
   needed(name: string): Uint8Array {
     const value = this.#values.get(name);
-    if (value === undefined) throw badRequest(`the parameter ${name} is missing`);
+    if (value === undefined) throw badRequest(`parameter ${name} is required`);
     return value;
   }
 
-  /** @throws ERAFT_BAD_REQUEST unless it is a whole number from 1 to `max` */
+  /** @throws ERAFT_BAD_REQUEST unless the parameter is an integer from 1 to `max`. */
   neededInteger(name: string, max: number): number {
     return integerIn(Buffer.from(this.needed(name)).toString('utf8'), 1, max, `parameter ${name}`);
   }
 
-  /** How many nodes are to have something. @throws ERAFT_BAD_REQUEST unless it is an odd number up to `max` */
+  /** Parses a number of voters or replicas. @throws ERAFT_BAD_REQUEST unless it is an odd integer from 1 to `max`. */
   neededOdd(name: string, max: number): number {
     const count = this.neededInteger(name, max);
     if (count % 2 === 1) return count;
-    throw badRequest(`${name} must be odd, not ${count}: an even number tolerates no more failures`);
+    throw badRequest(`${name} must be odd, not ${count}: an even count tolerates no more failures than the odd count below it`);
   }
 
-  /** `?name`, `?name=true`, `?name=1` are true. @throws ERAFT_BAD_REQUEST */
+  /** Returns true for `?name`, `?name=true` and `?name=1`. @throws ERAFT_BAD_REQUEST if the value is not a boolean. */
   flag(name: string): boolean {
     const text = this.text(name);
     if (text === undefined || text === 'false' || text === '0') return false;
@@ -106,17 +113,17 @@ export class Query {
   }
 }
 
-/** @throws ERAFT_BAD_REQUEST unless `text` is a whole number in decimal digits from `min` to `max` */
+/** @throws ERAFT_BAD_REQUEST unless `text` is a decimal integer from `min` to `max`. */
 export function integerIn(text: string, min: number, max: number, what: string): number {
   const value = /^[+-]?\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
-  if (!(value >= min && value <= max)) throw badRequest(`${what} must be a whole number from ${min} to ${max}`);
+  if (!(value >= min && value <= max)) throw badRequest(`${what} must be an integer from ${min} to ${max}`);
   return value;
 }
 
-/** @throws ERAFT_BAD_REQUEST unless `value` is JsonBytes */
+/** Converts a JSON string or `{"base64": …}` object to bytes. @throws ERAFT_BAD_REQUEST for any other value. */
 export function bytesOfJson(value: unknown, what: string): Uint8Array {
   if (typeof value === 'string') {
-    if (!isWellFormed(value)) throw badRequest(`${what} holds a lone surrogate: give its bytes as {"base64": "…"}`);
+    if (!isWellFormed(value)) throw badRequest(`${what} contains a lone surrogate; pass its bytes as {"base64": "…"}`);
     return Buffer.from(value, 'utf8');
   }
   if (typeof value === 'object' && value !== null && Object.keys(value).length === 1 && 'base64' in value) {
@@ -129,11 +136,13 @@ export function bytesOfJson(value: unknown, what: string): Uint8Array {
   throw badRequest(`${what} must be a string, or {"base64": "…"} for bytes`);
 }
 
-/** The decimal text of the one entity tag in `header`. @throws ERAFT_BAD_REQUEST for lists, weak tags and other forms */
+/**
+ * Returns the revision in the header's single ETag. @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
+ */
 export function revisionOfTag(header: string, name: string): number {
   const match = /^"(\d{1,16})"$/.exec(header.trim());
   const revision = Number(match?.[1] ?? Number.NaN);
-  if (!Number.isSafeInteger(revision)) throw badRequest(`${name} must be one ETag of this server, such as "42", or *`);
+  if (!Number.isSafeInteger(revision)) throw badRequest(`${name} must be a single ETag from this server, such as "42", or *`);
   return revision;
 }
 

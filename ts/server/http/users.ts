@@ -1,4 +1,4 @@
-// /v1/users and /v1/whoami: who may use the cluster.
+// /v1/users and /v1/whoami: manages users and their tokens, and identifies the caller.
 
 import type { Users } from '../../client/admin/users.js';
 import { LinkedKeyValue } from '../../client/linked-key-value.js';
@@ -24,7 +24,10 @@ export async function listUsers({ request, served, signal }: Exchange): Promise<
   return json(200, await served.users.list({ timeoutMs, signal }), PRIVATE);
 }
 
-/** Over a link of its own, which says who asks: that is judged again when the change is made. */
+/**
+ * Sends the change over a transport that carries the caller's identity, so that the service can authorize it again when
+ * it is made.
+ */
 export async function changeUsers(exchange: Exchange): Promise<Answer> {
   const { served, caller } = exchange;
   const link = new LocalLink({
@@ -40,7 +43,7 @@ async function change(users: Users, { request, body, signal }: Exchange): Promis
   const options = { timeoutMs: timeoutOf(query), signal };
   const name = query.text('name') ?? '';
   if (op === 'add' || op === 'update') return json(200, await users[op](name, rightsOf(body), options));
-  if (body.length > 0) throw badRequest('only add and update have a body: the others take parameters');
+  if (body.length > 0) throw badRequest('only add and update accept a request body; the other operations use query parameters');
   if (op === 'issue') {
     const [ttlMs, retireMs] = [query.integer('ttlMs', 1, TOKEN_MS_MAX), query.integer('retireMs', 0, TOKEN_MS_MAX)];
     return json(200, await users.issue(name, { ...options, ttlMs, retireMs }), PRIVATE);
@@ -57,7 +60,7 @@ export function rightsOf(body: Uint8Array): Partial<Rights> {
     return checkedRights(JSON.parse(Buffer.from(body).toString()));
   } catch (error) {
     throw error instanceof SyntaxError
-      ? badRequest('the body must be the rights in JSON, as in {"read":["a/"]}')
+      ? badRequest('the body must be a JSON object of rights, such as {"read":["a/"]}')
       : error;
   }
 }

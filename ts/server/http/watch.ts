@@ -1,5 +1,5 @@
-// /v1/watch: changes as server-sent events. Each event is a batch, and its id the cursor behind it: so who comes back with
-// Last-Event-ID, to any node, misses nothing and gets nothing twice.
+// /v1/watch: streams changes as server-sent events. Each event is a batch of changes, and its id is the cursor after
+// that batch. A client that reconnects to any node with Last-Event-ID therefore sees no gaps and no duplicates.
 
 import { EraftError } from '../../base/errors.js';
 import { clearInterval, setInterval } from '../../base/timers.js';
@@ -15,7 +15,7 @@ import { badRequest, Query } from './text.js';
 
 const KEYS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };
-/** Proxies end a response that is silent for long. */
+/** The interval of keep-alive comments, without which proxies would close an idle response. */
 const SIGN_OF_LIFE_MS = 5_000;
 const UNKNOWN_SHARDS_MAX = 64;
 const RETRY = 'retry: 500\n';
@@ -32,7 +32,8 @@ export async function watch(exchange: Exchange): Promise<Answer | undefined> {
   let isIdle = false;
   const timer = setInterval(() => {
     if (!isIdle) return;
-    // A node without a leader may be cut off from the others: the client is to ask again, perhaps elsewhere.
+    // A node without a leader may be partitioned. End the stream so that the client reconnects, possibly to another
+    // node.
     if (served.service.leader.id === 0) over.abort();
     else response.write(':\n\n');
   }, SIGN_OF_LIFE_MS);
@@ -57,7 +58,10 @@ export async function watch(exchange: Exchange): Promise<Answer | undefined> {
   return undefined;
 }
 
-/** An EventSource gives up for good at any status but 200. So it is told in an event of what will pass. */
+/**
+ * An EventSource stops reconnecting after any status other than 200, so transient errors are sent to it as an event
+ * instead.
+ */
 export function forEventSource(request: FrontRequest, answer: Answer): Answer {
   const passes = 'Retry-After' in answer.headers && request.header('accept') === HEADERS['Content-Type'];
   return passes ? { status: 200, headers: HEADERS, body: problemEvent(answer) } : answer;
@@ -67,15 +71,15 @@ function problemEvent({ body }: Answer): string {
   return `event: problem\ndata: ${String(body).trim()}\n\n`;
 }
 
-/** A cursor that is too long for a header comes as the body of a POST. */
+/** The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for a header), or the query string. */
 function watchOptions({ request, body, served }: Exchange): WatchOptions {
   const query = new Query(request.query, [...KEYS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
-  // Each of them is a request that is repeated for ever.
+  // Each shard in the cursor causes a request that is retried indefinitely, so limit the number of unknown shards.
   if (cursor !== undefined && shardsIn(cursor) > served.service.shardCount + UNKNOWN_SHARDS_MAX)
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
-      'the cursor names more shards than this node knows of: ask again, or without it',
+      'the cursor lists more shards than the shard map of this node contains; retry later, or restart the watch without the cursor',
     );
   return { ...query.given(KEYS), initial: query.flag('initial'), cursor, timeoutMs: timeoutOf(query) };
 }

@@ -1,23 +1,23 @@
-// What an HTTP write asks for, and the two ways of doing it: through KeyValue, or at a place in a session that the
-// client chose (Idempotency-Key).
+// The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
+// idempotent-writer.ts handles requests that have one.
 import { type JsonBytes, jsonBytes } from '../../base/bytes.js';
 import type { CallOptions, Condition, KeyValue, Operation } from '../../client/key-value.js';
 import { HttpProblem } from './problem.js';
 
-/** One write: an operation alone, or a transaction. */
+/** A single operation or a transaction. */
 export interface Write {
   readonly operations: readonly Operation[];
   readonly when: readonly Condition[];
 }
 
-/** `length` of an append alone, `value` of an increment alone. */
+/** `length` is set only for a single append, and `value` only for a single increment. */
 export interface Done {
   readonly revision: number;
   readonly length?: number;
   readonly value?: number;
 }
 
-/** An entry as an answer has it. value: undefined when it was left out, since the answer would have been too large. */
+/** A key's current entry in a response. `value` is undefined if it was omitted to limit the size of the response. */
 export interface CurrentEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array | undefined;
@@ -35,7 +35,7 @@ export type Outcome =
 
 export type Writer = (write: Write, options: CallOptions) => Promise<Outcome>;
 
-/** Each call is a new write. */
+/** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {
   return async ({ operations, when }, options) => {
     const only = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
@@ -63,11 +63,11 @@ export function jsonEntry({ key, value, revision }: CurrentEntry): JsonEntry {
     : { key: jsonBytes(key), value: jsonBytes(value), revision };
 }
 
-/** status: 412 for conditions in headers, 409 for those of a transaction. */
+/** @param status - 412 for conditions in headers, and 409 for the conditions of a transaction. */
 export function conditionFailed(status: 409 | 412, failed: readonly FailedCondition[]): HttpProblem {
   const current = failed.map(({ index, current }) => ({ index, current: current ? jsonEntry(current) : null }));
   const revision = failed[0]?.current?.revision;
   const headers = status === 412 && revision !== undefined ? { ETag: `"${revision}"` } : {};
-  const text = 'a condition does not hold, nothing was written: `failed` has the present entries';
+  const text = 'a condition failed, and nothing was written; see `failed` for the current entries';
   return new HttpProblem(status, 'CONDITION_FAILED', 'not-applied', text, { failed: current }, headers);
 }
