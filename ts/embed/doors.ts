@@ -1,4 +1,5 @@
-// The server of an embedded replica. ts/server and its libraries are loaded only by who serves.
+// Implements `Store.serve`. ts/server and its dependencies are imported lazily, so programs that do not serve never
+// load them.
 import { systemClock, type Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
@@ -13,36 +14,58 @@ import { isWildcard, parseHostPort } from '../transport/address.js';
 import { checkExposure, type Protection } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
 
+/** Options for {@link Store.serve}. */
 export interface ServeOptions {
-  /** Where to listen for clients and HTTP, `host:port`. Port 0: the system chooses. */
+  /**
+   * The address to listen on for WebSocket and HTTP clients, as `host:port`. Port 0 lets the system choose a port,
+   * except in a `shared` store. An address other than loopback requires TLS and access control, or `insecure`.
+   */
   readonly listen: string;
-  /** Where clients reach it, if that is not `listen`. Default: `advertise` of the store. */
+  /**
+   * The address that other nodes give to clients for this node, as `host:port`. Required if `listen` is a wildcard such
+   * as `0.0.0.0`. Default: the store's `advertise` option, or else the listening address.
+   */
   readonly advertise?: string | undefined;
-  /** Where to listen for clients of Redis, `host:port`: docs/redis.md. Default: nowhere. */
+  /** The address to listen on for Redis clients, as `host:port`. See docs/redis.md. Default: no Redis listener. */
   readonly redis?: string | undefined;
-  /** Where these reach it, if that is not `redis`. */
+  /** The Redis address that SENTINEL commands report for this node, as `host:port`. Default: derived from `redis`. */
   readonly redisAdvertise?: string | undefined;
-  /** The certificate for clients: docs/encryption.md. Default: `tls` of the store. */
+  /**
+   * The certificate that the listeners present to clients. See docs/encryption.md. Default: the store's `tls` option.
+   */
   readonly tls?: TlsOptions | undefined;
-  /** Listen beyond loopback without TLS and access control. Default: `insecure` of the store. */
+  /**
+   * Allows listening on an address other than loopback without TLS and access control. Default: the store's `insecure`
+   * option.
+   */
   readonly insecure?: boolean | undefined;
-  /** The web server. Default 'auto': uWebSockets.js where it is installed. */
+  /**
+   * The HTTP backend: `'uws'` for uWebSockets.js, or `'ws'` for `node:http` with `ws`. The default, `'auto'`, uses
+   * uWebSockets.js if it is installed, except with TLS or in a worker thread.
+   */
   readonly server?: FrontChoice | undefined;
-  /** Connections, requests in flight, unread answers: docs/configuration.md. */
+  /** Overrides the limits on connections, requests in flight and unread responses. See docs/configuration.md. */
   readonly limits?: Partial<ServerLimits> | undefined;
 }
 
-/** A store that serves. It keeps the process alive. */
+/** A running server, as returned by {@link Store.serve}. It keeps the process alive until it or its store is closed. */
 export interface Serving extends AsyncDisposable {
-  /** Where it listens, `host:port`. */
+  /** The address of the WebSocket and HTTP listener as `host:port`, with the actual port if port 0 was requested. */
   readonly address: string;
-  /** Where it listens for clients of Redis, if it does. */
+  /** The address of the Redis listener as `host:port`, or undefined if the `redis` option was not set. */
   readonly redisAddress: string | undefined;
-  /** Answers what is in flight, and stops listening. The store stays open. Idempotent. */
+  /**
+   * Stops listening, waits at most `limits.drainMs` (default: 5,000 ms) for requests in flight, and closes all client
+   * connections. The store stays open and can serve again. Idempotent.
+   *
+   * @example
+   * const server = await store.serve({ listen: '127.0.0.1:0' });
+   * await server.close();
+   */
   close(): Promise<void>;
 }
 
-/** What the options of the store say. */
+/** The store's options that affect its server. */
 export interface DoorSettings {
   readonly advertise: string | undefined;
   readonly logger: Logger;
@@ -53,6 +76,7 @@ export interface DoorSettings {
 const RETRY_MS = 100;
 const loadServer = () => import('../server/server.js');
 
+/** The server of a Store. With a shared directory, it listens only while this process is the owner. */
 export class Doors implements Serving {
   address: string;
   redisAddress: string | undefined;
@@ -61,12 +85,12 @@ export class Doors implements Serving {
   readonly #letExit: () => void;
   #opening: Promise<unknown> | undefined;
   #open: { readonly server: Server; readonly node: ReplicaNode } | undefined;
-  /** If they have their own. */
+  /** Set only if the server has its own certificate instead of the node's. */
   #tls: Tls | undefined;
   #retry: Timer | undefined;
   #closing: Promise<void> | undefined;
 
-  /** @throws TypeError, EraftError ERAFT_CONFIG */
+  /** @throws TypeError or EraftError ERAFT_CONFIG if the options are invalid. */
   constructor(options: ServeOptions, settings: DoorSettings) {
     check(options, settings);
     this.address = options.listen;
@@ -80,23 +104,29 @@ export class Doors implements Serving {
     return this.#closing !== undefined;
   }
 
-  /** @param node - undefined: another process holds the folder, and this one only gets ready */
+  /**
+   * Starts listening. If `node` is undefined, another process owns the directory, and this only preloads the server's
+   * code.
+   */
   async open(node: ReplicaNode | undefined): Promise<void> {
     const opening = node === undefined ? loadServer() : this.#listen(node);
     this.#opening = opening.catch(() => undefined);
     await opening;
   }
 
-  /** This process holds the folder now. It tries until the port is free: the former holder may still be ending. */
+  /**
+   * Starts listening after this process has become the owner. Retries until it succeeds, because the previous owner may
+   * not have released the port yet.
+   */
   takeOver(node: ReplicaNode): void {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
-      if (this.#retry === undefined) this.#settings.logger.warn('cannot serve clients yet: trying on', { error });
+      if (this.#retry === undefined) this.#settings.logger.warn('cannot listen for clients yet; retrying', { error });
       this.#retry = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
     });
   }
 
-  /** Closes as the replica is about to: another one leads first. */
+  /** Transfers leadership and then closes the server. Called before the node closes. */
   async leave(): Promise<void> {
     await this.#open?.server.leave(this.#open.node);
     await this.close();
@@ -151,26 +181,26 @@ const KNOWN = { '': Object.keys(NAMES), limits: Object.keys(SERVER_LIMITS) };
 
 function check(options: ServeOptions, settings: DoorSettings): void {
   if (typeof options?.listen !== 'string')
-    throw new TypeError('serve needs an object with an address: { listen: "127.0.0.1:2460" }');
+    throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
   demandKnownOptions('serve', options, '', KNOWN);
   demandKnownOptions('serve', options.limits, 'limits', KNOWN);
   checkServerLimits({ ...SERVER_LIMITS, ...options.limits });
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
-  if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server is 'auto', 'uws' or 'ws', not ${server}`);
+  if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server must be 'auto', 'uws' or 'ws', not ${server}`);
   if (options.tls !== undefined) checkTls('serve', options.tls, false);
   checkAddress(listen, options, settings);
   if (options.redis !== undefined) checkAddress(options.redis, options, settings);
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
   if (advertise !== undefined) parseHostPort(advertise);
   else if (isWildcard(parseHostPort(listen).host))
-    refuse(`clients cannot connect to ${listen}, and replicas tell them where to go. Give their address as advertise`);
+    refuse(`the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`);
 }
 
 function checkAddress(address: string, options: ServeOptions, { shared, protection }: DoorSettings): void {
   const { tls = protection.tls, insecure = protection.insecure } = options;
   checkExposure(address, 'clients', { ...protection, tls, insecure });
   if (shared && parseHostPort(address).port === 0)
-    refuse('a shared store cannot listen on port 0: each holder would get another port. Name one');
+    refuse('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
 }
 
 function refuse(why: string): never {

@@ -1,14 +1,17 @@
 import { decodeGroupConf, foundedBy, type GroupConf } from '../proto/group-conf.js';
 import type { GroupRecovery, Snapshot } from '../storage/index.js';
 
-/** What a data folder holds of one group, as far as a recovery is concerned. */
+/** The end of one group's log in a data directory, as input to unsafe recovery. */
 export interface Holdings {
   readonly lastTerm: number;
-  /** 0: nothing. */
+  /** Zero if the directory has no data for the group. */
   readonly lastIndex: number;
-  /** The id of a snapshot that has arrived and was not installed, if it goes beyond the log; ''. */
+  /**
+   * The id of a received but not yet installed snapshot that is newer than the log, or an empty string if there is
+   * none.
+   */
   readonly snapshot: string;
-  /** The latest members, whether they were committed or not. */
+  /** The latest configuration, whether or not it is committed. */
   readonly conf: GroupConf;
 }
 

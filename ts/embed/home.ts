@@ -1,4 +1,5 @@
-// Where the replica of a store runs: in this process, or in whichever process holds a shared folder (shared/folder.ts).
+// A Store's handle on its node. The node runs either in this process, or in the owner of a shared directory
+// (shared/folder.ts).
 import { EventEmitter } from 'node:events';
 import { LocalLink } from '../client/local-link.js';
 import type { ReplicaEvents, ReplicaNode } from '../kv/replica.js';
@@ -9,14 +10,14 @@ export interface HomeEvents extends ReplicaEvents {
   takeover: [node: ReplicaNode];
 }
 
-/** What a store says of its replica without asking. */
+/** The node's properties that a Store exposes synchronously. */
 export type Facts = Pick<KvService, 'replica' | 'clusterId' | 'leader' | 'role'>;
 
 export interface Home {
   readonly link: LocalLink;
   readonly events: EventEmitter<HomeEvents>;
   readonly facts: Facts;
-  /** undefined: it runs elsewhere. */
+  /** Undefined if the node runs in another process or thread. */
   readonly node: ReplicaNode | undefined;
   ready(timeoutMs: number | undefined): Promise<void>;
   metrics(): Promise<MetricsSnapshot>;

@@ -1,3 +1,4 @@
+// Sends the request with which a new node joins a running cluster.
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/network/endpoints.js';
@@ -11,17 +12,20 @@ import { askAsGuest } from '../transport/guest.js';
 import { isLoopbackAddress, isOfOtherMachine, LoopbackRefusal } from './loopback.js';
 
 const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
-/** An election, a change of members that is under way, and then this one. */
+/** Long enough for an election, a membership change that is already in progress, and this join. */
 const PATIENCE_MS = 30_000;
-/** Clients are looked for at first, and replicas in between: stores in services may have no address for clients. */
+/**
+ * The timeouts of successive attempts to connect as a client. After each one the endpoints are also tried as peer
+ * addresses, because embedded stores may have no client listener.
+ */
 const ATTEMPTS_MS = [1_000, 5_000, 24_000];
 
 type IsFar = (address: string) => Promise<boolean>;
 
 /**
- * Asks the cluster at `endpoints` to take a replica in: where clients reach it, or where its replicas reach each other.
+ * Asks a running cluster to add this node. `endpoints` may be client addresses or peer addresses.
  *
- * @throws LoopbackRefusal (rejects), and what the cluster says
+ * @throws LoopbackJoinError if this node's address is unreachable for a member; otherwise the cluster's error.
  */
 export async function askToJoin(
   endpoints: string | readonly string[],
@@ -45,14 +49,14 @@ export async function askToJoin(
         if (reply !== null) return joinedOf(reply, newcomer);
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
-        failure = error; // as while somebody else becomes leader
+        failure = error; // for example, during an election
       }
     }
   }
   throw failure;
 }
 
-/** Nobody answers clients there. */
+/** No endpoint accepted a client connection. */
 class Unreached extends Error {}
 
 async function askAsClient(
@@ -67,7 +71,7 @@ async function askAsClient(
     timeoutMs,
     tls: tls?.material.texts,
     token,
-    name: 'a replica that joins',
+    name: 'joining node',
   }).catch((cause: unknown) => {
     throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new Unreached('', { cause }) : cause;
   });
@@ -82,12 +86,17 @@ async function askAsClient(
   }
 }
 
-/** One that asks again is a member already. */
+/**
+ * Returns true if the node has a loopback address and is not yet a member, so that all members must be on this machine.
+ */
 function needsOneMachine({ address, again = false }: Newcomer): boolean {
   return !again && isLoopbackAddress(address);
 }
 
-/** A guest is not told the members. It knows of one: the replica that answers at `address`. */
+/**
+ * Joins through a peer port. The member list is not available there before joining, so only `address` is checked for
+ * being remote.
+ */
 async function joinAtPeerPort(
   address: string,
   newcomer: Newcomer,
@@ -96,14 +105,15 @@ async function joinAtPeerPort(
   token?: string,
 ): Promise<MembersReply | null> {
   if (!needsOneMachine(newcomer) || !(await isFar(address))) return await askAtPeerPort(address, newcomer, tls, token);
-  // With `again` nobody is taken in. The answer shows whether a replica is there at all.
+  // A loopback node must not join this remote one. Send a rejoin request, which never adds a member, to find out
+  // whether `address` is an eraft node at all.
   return await askAtPeerPort(address, { ...newcomer, again: true }, tls, token).catch((error: unknown) => {
     const isNew = EraftError.is(error) && error.code === 'ERAFT_REPLICA_UNKNOWN';
     throw isNew ? new LoopbackRefusal(newcomer.address, address) : error;
   });
 }
 
-/** null: no replica answers there. @throws EraftError (rejects) what it says */
+/** Returns null if no node responds at `address`. @throws EraftError if the node rejects the request. */
 async function askAtPeerPort(
   address: string,
   newcomer: Newcomer,
@@ -122,13 +132,13 @@ async function askAtPeerPort(
   return decodeMembersReply(frameBody(answer));
 }
 
-/** What the cluster has said, as its replica needs it. */
+/** Converts the cluster's reply to the id and configuration with which the new node starts. */
 export function joinedOf(
   { founders, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
   { uid }: Newcomer,
 ): Joined {
   const own = nodes.find((node) => node.uid === uid);
-  if (own === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the cluster has not taken this replica in');
+  if (own === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the join failed: this node is missing from the member list that the cluster returned');
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
     { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },

@@ -1,4 +1,4 @@
-// What a replica in the user's process is opened with, be it a store or an engine.
+// The options of an embedded node, which Store and ReplicatedStateMachine share.
 import { safeLogger } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
@@ -11,46 +11,83 @@ import type { Tls } from '../tls/tls.js';
 import { checkExposure } from '../transport/exposure.js';
 import { askToJoin } from './joining.js';
 
+/**
+ * Options for a node that runs in your process. With only `dir`, it is a standalone store: durable, but not replicated.
+ * Add `id` and `peers` to bootstrap a cluster, or `join` and `listen` to join a running one.
+ */
 export interface NodeOptions {
-  /** The data folder; made when it does not exist. One store has it open at a time, across processes and threads, unless it is `shared`. */
+  /**
+   * The path of the data directory, which is created if it does not exist. Only one process or thread can have it open
+   * at a time, unless the store is `shared`.
+   */
   readonly dir: string;
-  /** Reject with ERAFT_DATA_MISSING when `dir` holds no store, instead of making a new one there. Default false. */
+  /**
+   * If true, opening rejects with `ERAFT_DATA_MISSING` when `dir` contains no store, instead of creating one. Default:
+   * false.
+   */
   readonly mustExist?: boolean | undefined;
-  /** This replica, one of `peers`. Not needed by a store alone. */
+  /** This node's id, which must be one of the keys of `peers`. Not needed for a standalone store or with `join`. */
   readonly id?: number | undefined;
-  /** Every replica of the cluster, this one included: id to `host:port`. Absent: a store alone. */
+  /**
+   * The initial cluster, as a map from node id to peer address (`host:port`). It includes this node, and must be the
+   * same on all nodes. Omit it for a standalone store.
+   */
   readonly peers?: Readonly<Record<number, string>> | undefined;
   /**
-   * Join a running cluster: where clients reach it, `host:port,…`. Used as long as `dir` is empty; instead of `id` and `peers`. Needs
-   * `listen`.
+   * Client or peer addresses of a running cluster to join, as an array or a comma-separated list of `host:port`. It is
+   * used instead of `id` and `peers` while `dir` is empty, and requires `listen`.
    */
   readonly join?: string | readonly string[] | undefined;
-  /** Where to listen for the other replicas, `host:port`; default `peers[id]`. With it, others can join a store alone. */
+  /**
+   * The address to listen on for other nodes, as `host:port`. Setting it on a standalone store allows other nodes to
+   * join it. Default: `peers[id]`.
+   */
   readonly listen?: string | undefined;
-  /** Encrypts what replicas say to each other, and proves who they are; also the default of `serve`. docs/encryption.md */
+  /**
+   * Certificates that encrypt and authenticate the connections between nodes. Also the default for `serve`. See
+   * docs/encryption.md.
+   */
   readonly tls?: TlsOptions | undefined;
-  /** Listen beyond loopback although the port is not protected; also the default of `serve`. Default false. */
+  /** Allows listening on an unprotected address other than loopback. Also the default for `serve`. Default: false. */
   readonly insecure?: boolean | undefined;
-  /** Where clients reach this replica, told to others. Default: where `serve` listens. */
+  /**
+   * The address that other nodes give to clients for this node, as `host:port`. Default: the address on which `serve`
+   * listens.
+   */
   readonly advertise?: string | undefined;
-  /** Where this node is: `{ machine: 'm1', zone: 'a' }`. Replicas of one shard keep apart by it. */
+  /**
+   * The node's location, such as `{ machine: 'm1', zone: 'a' }`. A shard's replicas are placed on different machines
+   * and in different zones where possible.
+   */
   readonly labels?: ReplicaOptions['labels'];
-  /** Tells clusters with the same ids apart; default 'eraft'. Must never change. */
+  /** Distinguishes clusters that use the same node ids. It cannot be changed later. Default: `'eraft'`. */
   readonly clusterName?: string | undefined;
-  /** Of calls that name none. Default 5,000. */
+  /** The timeout in milliseconds for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** Access control: only users are let in by `serve`, and only administrators have others join. docs/security.md. Default false. */
+  /**
+   * Enables access control: clients of `serve` must authenticate, and joining the cluster requires an administrator's
+   * token. See docs/security.md. Default: false.
+   */
   readonly auth?: boolean | undefined;
-  /** With `auth`: who shows it may do everything at this node. At least 32 random characters. */
+  /** With `auth`, a token that grants all rights on this node. Use at least 32 random characters. */
   readonly rootToken?: string | undefined;
-  /** That of an administrator, for `join`. Default: `rootToken`. */
+  /** The administrator's token that `join` presents. Default: `rootToken`. */
   readonly joinToken?: string | undefined;
-  /** Default: silent. */
+  /**
+   * Receives the node's log: an object with `debug`, `info`, `warn` and `error` methods, such as a pino logger.
+   * Default: no logging.
+   */
   readonly logger?: Logger | undefined;
-  /** Cache, memtable, compression and sizes of the log: docs/configuration.md. */
+  /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/configuration.md. */
   readonly storage?: ReplicaOptions['storage'];
+  /** Limits on the node's log and queues. See docs/configuration.md. */
   readonly limits?: ReplicaOptions['limits'];
+  /**
+   * The minimum time in milliseconds without contact with a leader before an election starts. It must be at least five
+   * times `heartbeatIntervalMs`. Default: 1,000.
+   */
   readonly electionTimeoutMs?: number | undefined;
+  /** The interval between a leader's heartbeats in milliseconds, at least 2. Default: 100. */
   readonly heartbeatIntervalMs?: number | undefined;
 }
 
@@ -84,29 +121,30 @@ const KNOWN = {
 };
 
 /**
- * @param who - who takes them, and `more` of its own
- * @throws TypeError: what a typed caller cannot get wrong; EraftError ERAFT_CONFIG
+ * @param apiName - The public function that received the options, for error messages.
+ * @param extraOptionNames - Options that this function accepts in addition to NodeOptions.
+ * @throws TypeError for mistakes that the types would catch; EraftError ERAFT_CONFIG for invalid values.
  */
 export function checkOptions(who: string, options: NodeOptions, more: readonly string[]): void {
   if (typeof options !== 'object' || options === null)
-    throw new TypeError(`${who} needs an object with the data folder: { dir: "./data" }`);
+    throw new TypeError(`${who} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
-    throw new TypeError('dir must be the path of the data folder');
+    throw new TypeError('dir must be the path of the data directory');
   demandKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
   demandKnownOptions(who, options.storage, 'storage', KNOWN);
   checkTuning(options.storage ?? {});
   demandKnownOptions(who, options.limits, 'limits', KNOWN);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const why =
-      options.peers === undefined ? 'listen is needed: the others have to reach this replica' : 'peers is not needed';
-    throw new EraftError('ERAFT_CONFIG', `${why} when it joins a cluster`);
+      options.peers === undefined ? 'listen must be set to an address that other nodes can reach' : 'peers must not be set';
+    throw new EraftError('ERAFT_CONFIG', `${why} when joining a cluster`);
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
   if (options.tls !== undefined) checkTls(who, options.tls, listen !== undefined);
   if (listen) checkExposure(listen, 'nodes', options);
 }
 
-/** @throws EraftError ERAFT_CONFIG */
+/** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */
 export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
@@ -117,7 +155,7 @@ export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
       ? undefined
       : (newcomer: Newcomer, tls?: Tls) => askToJoin(endpoints, newcomer, tls, joinToken);
   const logger = rest.logger && safeLogger(rest.logger);
-  // An idle store alone must not keep the process running; a replica has peers to answer.
+  // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;
   return { ...rest, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
 }

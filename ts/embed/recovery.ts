@@ -1,4 +1,4 @@
-// A cluster has lost the majority of its voters for good: what one survivor has becomes the beginning of a new one.
+// Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently.
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
 import { infoOf, whyNotIn } from '../base/feature-level.js';
@@ -10,14 +10,21 @@ import { type Holdings, holdingsOf } from './holdings.js';
 import { shardsIn } from './surviving-shards.js';
 import { forgetLook, lastWrite, type Survivor, survey } from './survivor.js';
 
+/** Options for {@link Store.recover}. */
 export interface RecoverOptions {
-  /** The data folder of the survivor, which must have stopped. */
+  /** The data directory of the surviving node, which must be stopped. */
   readonly dir: string;
-  /** Sees what is there, and says whether to go on. With false, nothing is changed. */
+  /** Called with a description of the directory before the recovery. Return true to recover it, or false to cancel. */
   readonly confirm: (survivor: Survivor) => boolean | Promise<boolean>;
-  /** Go on in spite of `Survivor.problems`, and with what is left of a damaged log. Default false. */
+  /**
+   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Such a log
+   * is opened for repair before `confirm` is called, so use `dryRun` to inspect it safely. Default: false.
+   */
   readonly force?: boolean | undefined;
-  /** Only show what is there: `confirm` is called, in spite of any problems, and its answer does not matter. Default false. */
+  /**
+   * Only inspects the directory. `confirm` is called even if there are problems, and its result is ignored. Default:
+   * false.
+   */
   readonly dryRun?: boolean | undefined;
 }
 
@@ -27,8 +34,8 @@ const GROUP = 1;
 export async function recover(options: RecoverOptions): Promise<string | null> {
   demandKnownOptions('Store.recover', options, '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
   const { dir, confirm, force = false, dryRun = false } = options;
-  if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data folder');
-  if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that says whether to go on');
+  if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
+  if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
   const written = await lastWrite(dir);
   const storage = await openSurvivor(dir, force && !dryRun);
   let kept: string | null = null;
@@ -51,7 +58,10 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   return kept;
 }
 
-/** Whoever opens the folder first does it: this process, unless a service manager has started the replica meanwhile. */
+/**
+ * Opens the directory once, which swaps the recovered data into place. If it is locked, a service manager has already
+ * restarted the node, and that process completes the swap.
+ */
 async function putInPlace(dir: string): Promise<void> {
   try {
     await (await openSurvivor(dir, false)).close();
@@ -60,7 +70,7 @@ async function putInPlace(dir: string): Promise<void> {
   }
 }
 
-/** Returns where the old data are kept. */
+/** Writes the new cluster's data. Returns the directory in which the old data is kept. */
 function begin(
   { token, identity }: Storage,
   dir: string,
@@ -71,7 +81,10 @@ function begin(
   return recoverFolder(token, snapshots, encodeGroupConf(alone(conf, identity.replica, uid)), { dir, uid });
 }
 
-/** The members of the new cluster: this replica. Those who join it vote until there are as many voters as before. */
+/**
+ * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
+ * join later are promoted until it is reached.
+ */
 function alone({ members, nextId, voters, level, splitLimits }: GroupConf, id: number, uid: string): GroupConf {
   const address = members.get(id)?.address ?? '';
   return {
@@ -91,18 +104,18 @@ async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
   } catch (error) {
     if (!EraftError.is(error)) throw error;
     if (error.code === 'ERAFT_DATA_MISSING') throw nothingIn(dir);
-    if (error.code === 'ERAFT_DATA_DAMAGED' && !repair) throw refusal(dir, ['it is damaged'], error);
+    if (error.code === 'ERAFT_DATA_DAMAGED' && !repair) throw refusal(dir, ['its data is corrupted'], error);
     throw error;
   }
 }
 
 function nothingIn(dir: string): EraftError {
-  return new EraftError('ERAFT_DATA_MISSING', `there is nothing to recover in ${dir}: it holds no data of a replica`);
+  return new EraftError('ERAFT_DATA_MISSING', `nothing to recover: ${dir} contains no node data`);
 }
 
 function refusal(dir: string, problems: readonly string[], cause?: EraftError): EraftError {
   const text =
     `cannot recover ${dir}\n  why:  ${problems.join('; ')}\n` +
-    '  do:   change that, or use another survivor, or a backup. If nothing helps, add force (--force): what this folder lacks is lost';
+    '  do:   fix the problem, or use another surviving node or a backup. As a last resort, set force (--force); data that this directory lacks is then lost';
   return new EraftError(cause?.code ?? 'ERAFT_CONFIG', text, cause && { cause });
 }

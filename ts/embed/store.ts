@@ -1,8 +1,8 @@
-// ts/embed: a replica inside the user's process, with the same interface as a client.
+// ts/embed runs a node inside the application's process, behind the same KeyValue interface as a network client. A
+// Store sends its requests over an in-process transport to the node's key-value service.
 //
-// In:   StoreOptions. Out: Store, which is LinkedKeyValue over a link that ends in the replica's own service.
-// Not:  what is served (ts/server): doors.ts opens it, for a store that is told to.
-// May import: ts/server, ts/kv, ts/client and below. Start here, then home.ts; shared/folder.ts for several processes.
+// It may import ts/server, ts/kv, ts/client and lower layers. After this file, read home.ts (where the node runs),
+// doors.ts (serving other processes) and shared/folder.ts (several processes on one directory).
 import { EventEmitter } from 'node:events';
 import { type Bytes, byteLength, demandBytes, type OwnBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
@@ -24,31 +24,54 @@ import { checkOptions, type NodeOptions, replicaOptionsOf } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
 import { SHARED_LIMITS, SHARED_STORAGE, SharedFolder } from './shared/folder.js';
 
+/** Options for {@link Store.open}. */
 export interface StoreOptions extends NodeOptions {
   /**
-   * Several processes or threads of one machine open this folder, all with the same options. One of them holds it and serves the others;
-   * when it ends, another one takes over. Default false.
+   * Allows several processes or threads on one machine to open the same data directory. They must run as the same user
+   * and pass the same options. One of them, the owner, runs the node and serves the others. When it exits, another one
+   * takes over. It cannot be combined with `join`. See docs/embedding.md. Default: false.
    */
   readonly shared?: boolean | undefined;
 }
 
-/** What a store tells. There is no `error` event: nothing that a store meets ends the process. */
+/**
+ * The events of a {@link Store}, with their listeners' arguments. There is no `error` event, so a failure never crashes
+ * the process.
+ */
 export interface StoreEvents {
-  /** The leader as this replica knows it; id 0: none. */
+  /**
+   * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is its client address.
+   */
   leader: [leader: { readonly id: number; readonly address: string }];
+  /** This node's role or Raft term has changed. */
   state: [role: ReplicaRole, term: number];
-  /** The replica has met an error that it cannot survive, as of its disk: from now on every call rejects with it. */
+  /**
+   * The node has stopped because of an unrecoverable error, such as a disk failure. All later reads and writes reject
+   * with it.
+   */
   failed: [error: EraftError];
-  /** The holder of a shared folder has gone, and this store holds it now. */
+  /** The owner of a shared directory has exited or closed its store, and this store has become the owner. */
   takeover: [];
 }
 
 type Listener<N extends keyof StoreEvents> = (...args: StoreEvents[N]) => void;
 
-/** For tests. */
+/** Replaces the node's dependencies in tests. */
 export type StoreEnvironment = Pick<ReplicaOptions, 'access' | 'environment'>;
 
-/** A durable, replicated, ordered key-value store in this process. See `KeyValue` for what it can do. */
+/**
+ * A durable, ordered key-value store that runs in your process, either standalone or as one node of a replicated
+ * cluster. Create one with {@link Store.open}. Reads, writes, transactions, watches and locks are documented on
+ * {@link KeyValue}.
+ *
+ * @example
+ * import { Store } from 'eraft';
+ *
+ * await using store = await Store.open({ dir: './data' });
+ * const kv = store.as('utf8', 'utf8');
+ * await kv.put('user/1', 'Ada');
+ * console.log(await kv.get('user/1')); // 'Ada'
+ */
 export class Store extends LinkedKeyValue {
   readonly #home: Home;
   readonly #settings: DoorSettings;
@@ -64,7 +87,7 @@ export class Store extends LinkedKeyValue {
     super({ link, readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#home = home;
     this.#settings = settings;
-    let isOut = false; // once is enough to tell so
+    let isOut = false; // report this node's removal only once
     events.on('leader', (leader) => {
       if (isOut && leader.removed === true) return;
       isOut = leader.removed === true;
@@ -82,11 +105,31 @@ export class Store extends LinkedKeyValue {
   }
 
   /**
-   * Opens, or makes, a store. Resolves when its data is recovered and, with `peers`, it listens; see `ready` for more.
+   * Opens the store in `options.dir`, and creates it if necessary. The promise resolves when the data is recovered and
+   * the node is listening for its peers, if it has any. A leader may not be known yet; use {@link Store.ready} to wait
+   * for one.
    *
-   * @throws EraftError (rejects) ERAFT_DATA_LOCKED (open already, here or elsewhere), ERAFT_DATA_MISMATCH (of another
-   *   cluster or replica), ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_VERSION (eraft is too old), ERAFT_IO,
-   *   ERAFT_CONFIG, ERAFT_PORT_IN_USE, ERAFT_TLS
+   * @param options - The data directory, the cluster's members and tuning. See {@link StoreOptions}.
+   * @param environment - For eraft's own tests.
+   * @returns The open store. Close it to release the directory.
+   * @throws `TypeError` if an option is missing or has the wrong type.
+   * @throws {@link EraftError} with one of these codes:
+   * - `ERAFT_CONFIG` if options are invalid or conflict.
+   * - `ERAFT_DATA_LOCKED` if the directory is already open, in this process or another one.
+   * - `ERAFT_DATA_MISSING` if `mustExist` is set and the directory contains no store.
+   * - `ERAFT_DATA_MISMATCH` if the directory belongs to another cluster or node.
+   * - `ERAFT_DATA_DAMAGED` if the data is corrupted.
+   * - `ERAFT_DATA_VERSION` or `ERAFT_VERSION` if this version of eraft cannot use the data or is too old for the
+   *   cluster.
+   * - `ERAFT_PORT_IN_USE`, `ERAFT_TLS` or `ERAFT_IO` if the peer port, the certificates or the files are unusable.
+   * @example
+   * const standalone = await Store.open({ dir: './data' });
+   *
+   * const replicated = await Store.open({
+   *   dir: './node-1',
+   *   id: 1,
+   *   peers: { 1: '127.0.0.1:2471', 2: '127.0.0.1:2472', 3: '127.0.0.1:2473' },
+   * });
    */
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
     const { shared = false, ...rest } = checked(options);
@@ -99,66 +142,129 @@ export class Store extends LinkedKeyValue {
       : ReplicaNode.open(replica).then(ownHome);
     const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT };
     const store = new Store(await keepingAlive(opening), timeoutMs, settings);
-    store.#stopWatching = tls?.watch(); // it may serve much later, or take the folder over
+    // Keep the certificates current, because `serve` or a takeover may need them much later.
+    store.#stopWatching = tls?.watch();
     return store;
   }
 
   /**
-   * When the majority of a cluster is lost for good: makes a new cluster of one replica out of the folder of one that has
-   * stopped. It has all that the folder held, whether that was confirmed or not. Open it as before, and let others join.
-   * docs/operations.md says when to use it. After an interruption, call it again.
+   * Unsafe recovery: turns the data directory of one stopped node into a new single-node cluster. Use it only after a
+   * majority of the voters was lost permanently, and read docs/operations.md first.
    *
-   * @returns where the old data are kept until you delete them; null: `confirm` said no
-   * @throws EraftError (rejects) ERAFT_DATA_LOCKED (it runs), ERAFT_DATA_MISSING, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
-   *   ERAFT_CANNOT_APPLY, ERAFT_CONFIG, ERAFT_IO, ERAFT_DISK_FULL: nothing was changed
+   * The new cluster contains everything in the directory, including writes that were never acknowledged. Acknowledged
+   * writes that had not reached this node are lost. Afterwards, open the directory as before and let other nodes join
+   * it. If the call is interrupted, repeat it.
+   *
+   * @param options - The directory, and a callback that confirms the recovery. See {@link RecoverOptions}.
+   * @returns The path of a directory with the old data, which you can delete once the new cluster is healthy. Null if
+   *   `confirm` returned false or `dryRun` is set.
+   * @throws {@link EraftError} with one of these codes, in which case no new cluster was created:
+   * - `ERAFT_DATA_LOCKED` if the node is still running.
+   * - `ERAFT_DATA_MISSING` if the directory contains no data.
+   * - `ERAFT_CONFIG` if {@link Survivor.problems} is not empty, or `ERAFT_DATA_DAMAGED` if the data is corrupted. See
+   *   `force`.
+   * - `ERAFT_DATA_VERSION`, `ERAFT_VERSION` or `ERAFT_CANNOT_APPLY` if this version of eraft cannot use the data.
+   * - `ERAFT_IO` or `ERAFT_DISK_FULL` if the new data cannot be written.
+   * @example
+   * const oldDataDir = await Store.recover({
+   *   dir: './node-1',
+   *   confirm: ({ lastTerm, lastIndex }) => {
+   *     console.log(`the log ends at term ${lastTerm}, index ${lastIndex}`);
+   *     return true;
+   *   },
+   * });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
     return keepingAlive(recover(options));
   }
 
-  /** 32 hexadecimal digits, drawn when the cluster forms; '' until then. */
+  /**
+   * The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed.
+   *
+   * @example
+   * await store.ready();
+   * console.log(store.clusterId);
+   */
   get clusterId(): string {
     return this.#home.facts.clusterId;
   }
 
+  /**
+   * This node's id in the cluster.
+   *
+   * @example
+   * const isLeader = store.leader.id === store.id;
+   */
   get id(): number {
     return this.#home.facts.replica;
   }
 
-  /** The leader as this replica knows it; id 0: none. */
+  /**
+   * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is its client
+   * address, or an empty string if that is unknown.
+   *
+   * @example
+   * if (store.leader.id === 0) console.log('no leader is known');
+   */
   get leader(): { readonly id: number; readonly address: string } {
     return this.#home.facts.leader;
   }
 
+  /**
+   * This node's current role, such as `'leader'`, `'follower'` or `'candidate'`. The `state` event reports changes.
+   *
+   * @example
+   * if (store.role === 'leader') console.log('this node is the leader');
+   */
   get role(): ReplicaRole {
     return this.#home.facts.role;
   }
 
-  /** false: the folder is shared, and the replica runs in another process or thread. */
+  /**
+   * True if the node runs in this thread. False if the store is `shared` and another process or thread is the owner.
+   *
+   * @example
+   * const store = await Store.open({ dir: './data', shared: true });
+   * console.log(store.ownsDirectory ? 'owner' : 'IPC client');
+   */
   get holdsFolder(): boolean {
     return this.#home.node !== undefined;
   }
 
   /**
-   * Resolves when a leader is known.
+   * Waits until the cluster has formed and a leader is known. Calling it is optional, because reads and writes wait for
+   * a leader themselves, up to their timeout.
    *
-   * @throws EraftError (rejects) ERAFT_UNAVAILABLE after `timeoutMs` (default: never), ERAFT_FAILED, ERAFT_CLOSED
+   * @param options.timeoutMs - The longest time to wait, in milliseconds. Default: no limit.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` on timeout, `ERAFT_FAILED` if the node fails, or `ERAFT_CLOSED` if
+   *   the store is closed.
+   * @example
+   * await store.ready({ timeoutMs: 10_000 });
    */
   async ready(o: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
     await keepingAlive(this.#home.ready(o.timeoutMs));
   }
 
   /**
-   * Opens the doors of `eraft serve`: for `Client`, the command line, HTTP and Prometheus. They close with the store. Of the processes
-   * that share a folder, each calls this, and the one that holds the folder listens.
+   * Starts the same server as `eraft serve`, for `Client`, the command line, HTTP, Prometheus and optionally Redis
+   * clients. The server keeps the process alive, and closes with the store. A store can have one server at a time.
    *
-   * @throws EraftError (rejects) ERAFT_PORT_IN_USE, ERAFT_IO, ERAFT_CONFIG (also when it serves already), ERAFT_CLOSED
+   * With a `shared` store, call it in every process with the same port. Only the current owner listens.
+   *
+   * @param options - The addresses to listen on, TLS and limits. See {@link ServeOptions}.
+   * @returns A handle with the listening addresses and a `close` method.
+   * @throws `TypeError` if `options.listen` is missing.
+   * @throws {@link EraftError} `ERAFT_PORT_IN_USE` or `ERAFT_IO` if an address cannot be bound, `ERAFT_CONFIG` if the
+   *   options are invalid or the store is already serving, or `ERAFT_CLOSED` if the store is closed.
+   * @example
+   * const server = await store.serve({ listen: '127.0.0.1:2460' });
+   * console.log(`try: eraft status --endpoints ${server.address}`);
    */
   async serve(options: ServeOptions): Promise<Serving> {
     if (this.#isClosed) throw closedError();
     const before = this.#doors;
     if (before?.isClosed === false)
-      throw new EraftError('ERAFT_CONFIG', `this store serves at ${before.address} already: close that first`);
+      throw new EraftError('ERAFT_CONFIG', `this store is already serving at ${before.address}; close that server first`);
     const doors = new Doors(options, this.#settings);
     this.#doors = doors;
     try {
@@ -172,9 +278,14 @@ export class Store extends LinkedKeyValue {
   }
 
   /**
-   * The numbers of this replica that `/metrics` shows. Counters begin anew when it is opened, or taken over.
+   * Returns this node's metrics as plain numbers and histograms, without needing a server. Counters restart from zero
+   * when the store is opened or a new owner takes over.
    *
-   * @throws EraftError (rejects) ERAFT_CLOSED; ERAFT_UNAVAILABLE when no holder of a shared folder answers in time
+   * @returns The node's part of the values that `/metrics` exports.
+   * @throws {@link EraftError} `ERAFT_CLOSED` if the store is closed, or `ERAFT_UNAVAILABLE` if the owner of a shared
+   *   directory does not respond within the store's `timeoutMs`.
+   * @example
+   * const { role, commitIndex, storeBytes } = await store.metrics();
    */
   async metrics(): Promise<MetricsSnapshot> {
     if (this.#isClosed) throw closedError();
@@ -182,10 +293,18 @@ export class Store extends LinkedKeyValue {
   }
 
   /**
-   * What this replica has in memory, at once: stale in a cluster, and no I/O.
+   * Reads a value synchronously from this node's memory, without I/O. In a cluster, the value may be stale.
    *
-   * @returns undefined: there is no such key. null: not in the memory of this process, in a shard that is not here, or answered and not written yet; `get` finds out
-   * @throws TypeError, EraftError ERAFT_KEY_EMPTY, ERAFT_KEY_TOO_LARGE, ERAFT_CLOSED
+   * @param key - 1 to 4,096 bytes. A string is encoded as UTF-8.
+   * @returns A copy of the value, undefined if the key does not exist, or null on a cache miss. After a miss, use
+   *   `get`. A read also misses if the key's shard has no replica on this node, if an acknowledged write is not yet
+   *   applied, or if another process owns the shared directory.
+   * @throws `TypeError` if `key` is neither a string nor a `Uint8Array`.
+   * @throws {@link EraftError} `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE` or `ERAFT_CLOSED`, or the node's error if it
+   *   cannot serve reads.
+   * @example
+   * const cached = store.getCached('user/1');
+   * const value = cached === null ? await store.get('user/1') : cached;
    */
   peek(key: Bytes): OwnBytes | undefined | null {
     demandBytes(key, 'key');
@@ -204,26 +323,67 @@ export class Store extends LinkedKeyValue {
     return node === undefined ? null : node.service.peek(key);
   }
 
+  /**
+   * Adds a listener for one of the {@link StoreEvents}.
+   *
+   * @returns This store, for chaining.
+   * @example
+   * store.on('failed', (error) => console.error('the node has stopped:', error.message));
+   */
   on<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
     (this.#events as EventEmitter).on(event, listener);
     return this;
   }
 
+  /**
+   * Adds a listener that is called only for the next occurrence of one of the {@link StoreEvents}.
+   *
+   * @returns This store, for chaining.
+   * @example
+   * store.once('takeover', () => console.log('this process is now the owner'));
+   */
   once<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
     (this.#events as EventEmitter).once(event, listener);
     return this;
   }
 
+  /**
+   * Removes a listener that was added with `on` or `once`. It does nothing if the listener is not registered.
+   *
+   * @returns This store, for chaining.
+   * @example
+   * const onState = (role: string, term: number) => console.log(role, term);
+   * store.on('state', onState);
+   * store.off('state', onState);
+   */
   off<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
     (this.#events as EventEmitter).off(event, listener);
     return this;
   }
 
+  /**
+   * Returns a typed handle on the same data that decodes keys and values in the given encodings. Closing the handle
+   * closes the store.
+   *
+   * @param key - The encoding of returned keys: `'utf8'` for strings, or `'bytes'` for `Uint8Array`s.
+   * @param value - The encoding of returned values. Reading invalid UTF-8 as `'utf8'` fails with a `TypeError`.
+   * @example
+   * const kv = store.as('utf8', 'utf8');
+   * const name = await kv.get('user/1'); // string | undefined
+   */
   override as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
     return this.#owned(super.as(key, value));
   }
 
-  /** Waits for pending calls, then for the replica to end: after it the folder can be opened again. Idempotent. */
+  /**
+   * Closes the store. It waits for pending calls, transfers leadership if this node is a leader, and stops the server
+   * and the node. When the promise resolves, the data directory can be opened again. Idempotent.
+   *
+   * @param options.timeoutMs - The longest time to wait for pending calls, in milliseconds. Calls that are still
+   *   pending then reject with `ERAFT_CLOSED`. Default: the store's `timeoutMs`.
+   * @example
+   * await store.close({ timeoutMs: 1_000 });
+   */
   override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
     await super.close(o);
     this.#isClosed = true;
@@ -232,7 +392,7 @@ export class Store extends LinkedKeyValue {
     await keepingAlive(this.#home.close());
   }
 
-  /** A view whose closing closes the replica too, as closing the store does. */
+  /** Makes closing `typedHandle`, or any handle derived from it, close the whole store. */
   #owned<K, V>(view: KeyValue<K, V>): KeyValue<K, V> {
     const as = view.as.bind(view);
     return Object.assign(view, {
@@ -243,13 +403,17 @@ export class Store extends LinkedKeyValue {
   }
 }
 
-/** @throws TypeError: what a typed caller cannot get wrong; EraftError ERAFT_CONFIG */
+/**
+ * Validates the options, and applies the defaults of a shared store.
+ *
+ * @throws TypeError for mistakes that the types would catch; EraftError ERAFT_CONFIG for invalid values.
+ */
 function checked(options: StoreOptions): StoreOptions {
   checkOptions('Store.open', options, ['shared']);
   const shared = flagOf(options.shared, 'shared');
   if (shared && options.join !== undefined) {
-    const advice = 'Join once without shared; from then on open the folder with listen and shared, without join';
-    throw new EraftError('ERAFT_CONFIG', `with shared, each process would join as a replica of its own. ${advice}`);
+    const advice = 'Join once without shared, and afterwards open the directory with listen and shared but without join';
+    throw new EraftError('ERAFT_CONFIG', `shared cannot be combined with join, because each process would join as a separate node. ${advice}`);
   }
   const storage = shared ? { ...SHARED_STORAGE, ...options.storage } : options.storage;
   return { ...options, storage, limits: shared ? { ...SHARED_LIMITS, ...options.limits } : options.limits };

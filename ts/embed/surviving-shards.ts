@@ -4,24 +4,32 @@ import { replicaAt } from '../host/shards/shard-members.js';
 import type { GroupPlace, Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';
 
-/** A shard of which a data folder has a replica. */
+/** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
 export interface SurvivingShard {
+  /** The shard's id, which is also the id of its Raft group. */
   readonly id: number;
-  /** Its first key; '': from the first of all. */
+  /**
+   * The shard's first key (inclusive), or an empty string if it starts at the beginning of the key space. A key that is
+   * not valid UTF-8 is given as `{ base64 }`.
+   */
   readonly start: JsonBytes;
-  /** The first key behind it; null: it goes on to the last of all. */
+  /** The key at which the shard ends (exclusive), or null if it extends to the end of the key space. */
   readonly end: JsonBytes | null;
-  /** Of several survivors, the one with the highest `lastTerm` holds most of a shard; of those, the one with the highest `lastIndex`. */
+  /**
+   * The term of the last entry in this replica's log. Among several survivors, the most up-to-date replica of a shard
+   * has the highest `lastTerm`, and then the highest `lastIndex`.
+   */
   readonly lastTerm: number;
+  /** The index of the last entry in this replica's log. */
   readonly lastIndex: number;
 }
 
-/** What a folder has of clients' keys. */
+/** The user data in a surviving data directory. */
 export interface ShardsHeld {
   readonly shards: readonly SurvivingShard[];
-  /** Snapshots that have arrived and were not installed, if they go beyond the log of their group: ids. */
+  /** The ids of received but not yet installed snapshots that are newer than their group's log. */
   readonly snapshots: readonly string[];
-  /** Why that may not be all. */
+  /** Reasons why the data may be incomplete. */
   readonly problems: readonly string[];
 }
 
@@ -47,8 +55,8 @@ export function shardsIn(storage: Storage): ShardsHeld {
     shards,
     snapshots: held.map(({ holdings }) => holdings.snapshot).filter((id) => id !== ''),
     problems: [
-      ...gapsIn(held).map((keys) => `it has no replica of the shards with the keys ${keys}`),
-      ...left.map(({ place }) => `the shard with the keys ${rangeOf(place.start, place.end)} went on without it`),
+      ...gapsIn(held).map((keys) => `this node has no replica of the keys ${keys}`),
+      ...left.map(({ place }) => `this node was removed from the shard with the keys ${rangeOf(place.start, place.end)}, so its copy may be outdated`),
     ],
   };
 }
@@ -59,17 +67,18 @@ function heldIn(storage: Storage): Held[] {
     const id = group.group;
     const arrived = storage.snapshots.latest(id);
     const holdings = holdingsOf(group, arrived, storage.identity.replica);
-    const installed = storage.machine.place(id) ?? (id === FIRST_GROUP ? ALL_KEYS : null); // all may be in its log
+    // Without an applied descriptor, the meta group's data may still be entirely in its log.
+    const installed = storage.machine.place(id) ?? (id === FIRST_GROUP ? ALL_KEYS : null);
     const place = holdings.snapshot !== '' && arrived !== null ? { ...arrived, bytes: 0 } : installed;
     if (place !== null && !place.system) held.push({ id, place, holdings });
   }
   return held;
 }
 
-/** Keys that none of these has. They ascend. */
+/** Describes the key ranges that none of the shards covers. The shards must be sorted by start key. */
 function gapsIn(held: readonly Held[]): string[] {
   const gaps: string[] = [];
-  let next: Uint8Array = NOTHING; // all keys before it have been looked at
+  let next: Uint8Array = NOTHING;
   for (const { start, end } of held.map(({ place }) => place)) {
     if (Buffer.compare(start, next) > 0) gaps.push(rangeOf(next, start));
     if (end.length === 0) return gaps;
@@ -79,6 +88,6 @@ function gapsIn(held: readonly Held[]): string[] {
 }
 
 function rangeOf(start: Uint8Array, end: Uint8Array): string {
-  const from = start.length === 0 ? 'from the first' : `from ${shown(start)}`;
-  return end.length === 0 ? `${from} to the last` : `${from} up to ${shown(end)}`;
+  const from = start.length === 0 ? 'from the start' : `from ${shown(start)}`;
+  return end.length === 0 ? `${from} to the end` : `${from} up to ${shown(end)}`;
 }

@@ -9,35 +9,43 @@ import type { Holdings } from './holdings.js';
 import type { ShardsHeld, SurvivingShard } from './surviving-shards.js';
 
 /**
- * A replica that is left of a cluster. Of several, the one with the highest `lastTerm` holds most; of those, the one
- * with the highest `lastIndex`. Once a store is split, compare them shard by shard.
+ * Describes a surviving node's data directory. {@link Store.recover} passes it to the `confirm` callback.
+ *
+ * If several nodes survive, recover the one with the highest `lastTerm`, and among those the one with the highest
+ * `lastIndex`. If the store has several shards, compare the entries of `shards` instead.
  */
 export interface Survivor {
+  /** The surviving node's id. */
   readonly id: number;
-  /** Of the old cluster, 32 hexadecimal digits; '': this replica has not learnt it. */
+  /** The old cluster's id, as 32 hexadecimal digits, or an empty string if this node never learned it. */
   readonly cluster: string;
-  /** 'removed': the cluster went on without it. */
+  /** The node's role in its latest configuration. `'removed'` means that the cluster has continued without it. */
   readonly role: NodeInfo['role'] | 'removed';
+  /** The term of the last entry in the meta group's log. */
   readonly lastTerm: number;
+  /** The index of the last entry in the meta group's log. */
   readonly lastIndex: number;
-  /** What the replica knows to be confirmed. Entries behind it may have been, or not. */
+  /** The highest index that this node knows to be committed. Later entries may or may not have been committed. */
   readonly committedIndex: number;
-  /** When its log was last written; null: not known. */
+  /** The time of the last write to the node's log, or null if it is unknown. */
   readonly lastWritten: Date | null;
-  /** Those of which it has a replica, in the order of their keys. */
+  /** The shards that have a replica on this node, in key order. */
   readonly shards: readonly SurvivingShard[];
-  /** Who else belonged to the cluster, as far as this replica knows. */
+  /** The cluster's other members, according to this node's latest configuration. */
   readonly others: readonly OtherReplica[];
-  /** Reasons not to go on with this folder. */
+  /** Human-readable reasons not to recover this directory. Unless it is empty, recovery requires `force`. */
   readonly problems: readonly string[];
 }
 
+/** Another member of the surviving node's cluster. */
 export interface OtherReplica {
+  /** The member's node id. */
   readonly id: number;
+  /** The member's role: `'voter'`, `'learner'` or `'leaving'`. */
   readonly role: NodeInfo['role'];
-  /** Where replicas reached it, host:port; '': not known. */
+  /** The member's peer address as `host:port`, or an empty string if it is unknown. */
   readonly address: string;
-  /** Somebody listens there now. */
+  /** True if `address` accepted a TCP connection within one second, which suggests that the node is still running. */
   readonly answers: boolean;
 }
 
@@ -64,9 +72,9 @@ export async function survey(
       }),
   );
   const problems: string[] = [];
-  if (isRemoved) problems.push('the cluster has removed this replica, and went on without it');
+  if (isRemoved) problems.push('this node was removed from the cluster, so its data may be outdated');
   for (const doubt of new Set(storage.groups().map(({ damaged }) => damaged?.description))) {
-    if (doubt !== undefined) problems.push(`its log may lack confirmed writes: ${doubt}`);
+    if (doubt !== undefined) problems.push(`its log may lack acknowledged writes: ${doubt}`);
   }
   problems.push(...lacks);
   problems.push(...livingMajority(others, role === 'voter'));
@@ -80,18 +88,19 @@ function roleOf({ role }: Member): NodeInfo['role'] {
   return role === ROLE.learner ? 'learner' : 'leaving';
 }
 
+/** Returns a problem if the reachable voters, together with this node, still form a quorum. */
 function livingMajority(others: readonly OtherReplica[], votes: boolean): string[] {
   const voters = others.filter(({ role }) => role === 'voter');
   const alive = voters.filter((voter) => voter.answers);
   const own = votes ? 1 : 0;
   if (alive.length === 0 || (alive.length + own) * 2 <= voters.length + own) return [];
-  const names = alive.map(({ id, address }) => `replica ${id} at ${address}`).join(', ');
+  const names = alive.map(({ id, address }) => `node ${id} at ${address}`).join(', ');
   return [
-    `the majority does not seem to be lost: something answers in the place of ${names}. If those have lost their data, stop them first; else start this replica as before instead`,
+    `a quorum still seems to exist: connections are accepted by ${names}. If those nodes have lost their data, stop them first; otherwise restart this node normally instead of recovering it`,
   ];
 }
 
-/** Does anybody listen there? */
+/** Returns true if a TCP connection to `address` succeeds. */
 function answers(address: string): Promise<boolean> {
   if (address === '') return Promise.resolve(false);
   return new Promise((resolve) => {
@@ -106,7 +115,10 @@ function answers(address: string): Promise<boolean> {
   });
 }
 
-/** When each file of the log was written. What cannot be looked at is left out: opening the folder says what is wrong. */
+/**
+ * Returns the WAL's files with their modification times. Errors are ignored, because opening the directory reports them
+ * later.
+ */
 async function logFiles(dir: string): Promise<{ readonly path: string; readonly written: Date }[]> {
   const folder = join(dir, 'log');
   const names = await readdir(folder).catch(() => []);
@@ -118,13 +130,16 @@ async function logFiles(dir: string): Promise<{ readonly path: string; readonly 
   return (await Promise.all(files)).flat();
 }
 
-/** When the log was last written; null: there is none. */
+/** Returns the time of the last write to the WAL, or null if it has no files. */
 export async function lastWrite(dir: string): Promise<Date | null> {
   const times = (await logFiles(dir)).map(({ written }) => written.getTime());
   return times.length === 0 ? null : new Date(Math.max(...times));
 }
 
-/** A look at the log is no write: the next one is to find the same time. */
+/**
+ * Resets the modification times that opening the WAL has changed, so that a later inspection reports the same
+ * `lastWritten`.
+ */
 export async function forgetLook(dir: string, before: Date | null): Promise<void> {
   if (before === null) return;
   const touched = (await logFiles(dir)).filter(({ written }) => written > before);

@@ -1,12 +1,15 @@
-// A data folder that several processes have open. Who gets its lock runs the replica (holder.ts); the others send their frames there
-// (visit.ts), and try for the lock when that connection ends.
+// A data directory that several processes have open. The process that gets its lock is the owner and runs the node
+// (holder.ts). The others are IPC clients (visit.ts): they send their frames to the owner, and compete for the lock
+// when it disconnects.
 //
-// SAFETY: a takeover.
-// Claim:   no write is lost or applied twice, and watches and locks go on.
-// Why:     for the replica it is a restart, and for each store a link that went down and came up: what was not answered is sent
-//          again in its session. Sessions, history and locks are in the log. No timeout decides who holds: the lock of the folder does.
-// Rests:   it is still the same store. So a successor never begins a new one, and another cluster id ends everything.
-// Checked: test/embed/shared.test.ts, test/embed/shared-processes.test.ts
+// SAFETY: another process can take over the directory.
+// Claim:   no write is lost or applied twice, and watches and locks continue.
+// Why:     for the node, a takeover is a restart. For each Store it is a reconnect, after which unanswered requests are
+//          resent in their session. Sessions, the change log and locks are all in the Raft log. Ownership is decided by
+//          the directory lock, never by a timeout.
+// Assumes: the directory still contains the same store. So a new owner never creates one, and a changed cluster id
+//          fails the Store.
+// Tested:  test/embed/shared.test.ts, test/embed/shared-processes.test.ts
 import { EventEmitter } from 'node:events';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -29,16 +32,19 @@ import { keepRehearsing } from './rehearsal.js';
 import { connectIn } from './socket-file.js';
 import { Visit } from './visit.js';
 
-/** Other defaults: a successor reads the whole log, and applies again what the store had not flushed. Both are kept short. */
+/**
+ * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
+ * flushed.
+ */
 export const SHARED_STORAGE = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
-/** A flush takes only what has been written to the store. */
+/** Also smaller, because a flush covers only the entries that were already applied to RocksDB. */
 export const SHARED_LIMITS = { applyLagBytesMax: 256 * KiB };
 
-/** For a holder that is still recovering. */
+/** How long `open` waits by default for an owner that is still recovering. */
 const OPEN_MS = 30_000;
-/** Between calls at the socket: a twentieth of the time that has passed, within these. */
+/** The delay between connection attempts is a twentieth of the elapsed time, clamped to this range. */
 const PAUSE_MS = { min: 4, max: 250 };
-/** A process that ends gives up its lock and its ports one after the other. */
+/** How long to retry a port conflict. An exiting owner may release the lock before its ports. */
 const PORT_MS = 1_000;
 
 const clock = systemClock({ keepAlive: false });
@@ -59,14 +65,14 @@ export class SharedFolder implements Home {
   readonly #letExit: (() => void) | undefined;
   readonly #seeking: Promise<void>;
   readonly #stopRehearsing: () => void;
-  /** Called after each change. */
+  /** The pending `#waitFor` checks, which run after each state change. */
   readonly #waiters = new Set<() => void>();
   #holder: Holder | undefined;
   #visit: Visit | undefined;
   #isUp = false;
-  /** The last refusal of the lock. */
+  /** The error of the latest attempt to take the lock, if another process held it. */
   #locked: EraftError | undefined;
-  /** Metrics that the holder is asked for: one question at a time. */
+  /** The pending metrics request to the owner. Concurrent callers share it. */
   #measuring: { answer?: MetricsSnapshot | EraftError } | undefined;
   #over: EraftError | undefined;
   #closing: Promise<void> | undefined;
@@ -79,12 +85,16 @@ export class SharedFolder implements Home {
     this.#seeking = this.#seek().catch((error: EraftError) => this.#fail(error));
   }
 
-  /** Resolves when this process holds the folder, or has heard from the one that does. @throws what `ReplicaNode.open` does */
+  /**
+   * Resolves when this process owns the directory, or has received the owner's status. Throws the errors of
+   * `KvNode.open`.
+   */
   static async open(options: ReplicaOptions, timeoutMs: number | undefined): Promise<SharedFolder> {
     const folder = new SharedFolder(options, timeoutMs ?? LINKED_DEFAULTS.timeoutMs);
     try {
       await folder.#opened(timeoutMs ?? OPEN_MS);
-      if (folder.#over !== undefined) throw folder.#over; // nobody listens to its events yet
+      // Throw, because no listener for the 'failed' event exists yet.
+      if (folder.#over !== undefined) throw folder.#over;
       return folder;
     } catch (error) {
       await folder.close();
@@ -119,18 +129,24 @@ export class SharedFolder implements Home {
     return this.#closing;
   }
 
-  /** The own recovery takes as long as it takes. */
+  /**
+   * Waits at most `timeoutMs` for another owner. If this process has the lock, waits for its own recovery without a
+   * limit.
+   */
   async #opened(timeoutMs: number): Promise<void> {
     if (await this.#until(() => this.#isUp, timeoutMs)) return;
     await this.#until(() => this.#isUp || this.#locked !== undefined, undefined);
     if (this.#isUp) return;
-    const why = `Its holder has not answered within ${timeoutMs} ms: it does not use shared: true, or it is busy or stopped`;
+    const why = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
     throw new EraftError('ERAFT_DATA_LOCKED', `${this.#locked?.message.split('\n')[0]}. ${why}`, {
       cause: this.#locked,
     });
   }
 
-  /** Until this process holds the folder, or has no use for it any more. */
+  /**
+   * Alternates between trying the lock and acting as an IPC client, until this process is the owner or the store has
+   * closed or failed.
+   */
   async #seek(): Promise<void> {
     let since = clock.now();
     let holdAt = since;
@@ -138,7 +154,8 @@ export class SharedFolder implements Home {
       const triedMs = clock.now() - since;
       if (clock.now() >= holdAt) {
         if (await this.#hold(triedMs)) return;
-        holdAt = clock.now() + Math.min(PAUSE_MS.max, triedMs); // ever more seldom: who has won needs the processors
+        // Back off, to leave the CPU to the new owner while it recovers.
+        holdAt = clock.now() + Math.min(PAUSE_MS.max, triedMs);
       }
       if (await this.#stayWithHolder()) {
         since = clock.now();
@@ -147,7 +164,7 @@ export class SharedFolder implements Home {
     }
   }
 
-  /** false: somebody else does. */
+  /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
   async #hold(triedMs: number): Promise<boolean> {
     const isTakeover = this.facts.replica !== 0;
     const { dir, mustExist, logger } = this.#options;
@@ -170,11 +187,11 @@ export class SharedFolder implements Home {
       await holder.close();
       throw error;
     }
-    logger?.info('this process holds the shared folder', { dir });
+    logger?.info('this process is now the owner of the shared directory', { dir });
     return true;
   }
 
-  /** Resolves when it has gone. false: there was none. */
+  /** Connects to the owner, and resolves when the connection ends. Returns false if no owner responded. */
   async #stayWithHolder(): Promise<boolean> {
     const visit = await connectIn(this.#options.dir, (socket) => {
       this.#visit = new Visit(socket, (note, from) => this.#hear(note, from));
@@ -207,23 +224,24 @@ export class SharedFolder implements Home {
     if (min > PROTOCOL_VERSION_MAX || max < PROTOCOL_VERSION_MIN)
       return new EraftError(
         'ERAFT_VERSION',
-        `the holder of ${dir} speaks another protocol version: update the older eraft`,
+        `the owner of ${dir} uses an incompatible protocol version; upgrade the process with the older eraft`,
       );
     if (id !== news.replica)
       return new EraftError(
         'ERAFT_DATA_MISMATCH',
-        `${dir} belongs to replica ${news.replica}, not ${id}: correct id or dir`,
+        `${dir} belongs to node ${news.replica}, not ${id}; correct the id or dir option`,
       );
     if (this.facts.clusterId === '' || [this.facts.clusterId, ''].includes(news.clusterId)) return undefined;
     return new EraftError(
       'ERAFT_WRONG_CLUSTER',
-      `${dir} holds another store now, made anew or restored: open it again`,
+      `${dir} now contains a different store, which was recreated or restored; open it again`,
     );
   }
 
   #learn(news: News, from: FrameService): void {
     const before = this.facts;
-    if (news.clusterId === '' && before.clusterId !== '') return; // nothing is sent before it is known to be the same store
+    // Send no requests until the new owner has confirmed the cluster id.
+    if (news.clusterId === '' && before.clusterId !== '') return;
     this.facts = news;
     if (!this.#isUp) {
       this.#isUp = true;
@@ -257,10 +275,13 @@ export class SharedFolder implements Home {
   }
 
   #away(): EraftError {
-    return new EraftError('ERAFT_UNAVAILABLE', `no holder of ${this.#options.dir} answers`, { cause: this.#locked });
+    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, { cause: this.#locked });
   }
 
-  /** false: not within `ms`. @throws EraftError (rejects) why this store has ended */
+  /**
+   * Waits until `condition` holds, and returns false after `timeoutMs`. Rejects with `#endReason` if the store closes
+   * or fails.
+   */
   #until(holds: () => boolean, ms: number | undefined): Promise<boolean> {
     return new Promise((done, reject) => {
       const settle = (): void => {

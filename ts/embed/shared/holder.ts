@@ -1,4 +1,4 @@
-// The process that holds a shared folder: it serves the others, and tells them how the replica is.
+// The owner of a shared directory. It serves the requests of the IPC clients, and sends them the node's status.
 import type { Socket } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
@@ -13,7 +13,10 @@ import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../
 import { type News, type Note, Pipe, type Refusal } from './pipe.js';
 import { listenIn } from './socket-file.js';
 
-/** Answers that a process has not read: over the first its requests wait, over the second it has to connect again. */
+/**
+ * Limits on a client's unread responses. Above the first its requests are paused, and above the second it is
+ * disconnected.
+ */
 const PAUSE_BYTES = 4 * MiB;
 const UNREAD_BYTES_MAX = 64 * MiB;
 const VISITORS_MAX = 4_096;
@@ -26,7 +29,7 @@ export class Holder {
   #term: number;
   #stopListening: (() => Promise<void>) | undefined;
 
-  /** @param onNote - hears what the other processes hear */
+  /** @param onMessage - Receives the same status messages as the IPC clients, for the Store in this process. */
   constructor(node: ReplicaNode, onNote: (note: Note) => void) {
     this.node = node;
     this.#onNote = onNote;
@@ -45,13 +48,16 @@ export class Holder {
     node.service.whenFormed(look);
   }
 
-  /** @throws EraftError (rejects) ERAFT_IO */
+  /** Starts accepting IPC clients. @throws EraftError ERAFT_IO */
   async listen(dir: string): Promise<void> {
     this.#stopListening = await listenIn(dir, (socket) => this.#welcome(socket));
     this.#onNote(this.#note);
   }
 
-  /** The others hear nothing of the replica's end. They lose their connections when the folder is free, and ask the next holder. */
+  /**
+   * Closes the node without sending its shutdown errors to the IPC clients. They are disconnected once the directory is
+   * unlocked, and resend their requests to the next owner.
+   */
   async close(): Promise<void> {
     await this.node.handOver();
     await this.#stopListening?.();
@@ -83,7 +89,7 @@ export class Holder {
   }
 }
 
-/** Another process, as the holder sees it. */
+/** The owner's side of the connection to one IPC client. */
 class Visitor implements Requester {
   alive = true;
   readonly pipe: Pipe;

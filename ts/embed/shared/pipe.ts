@@ -1,7 +1,8 @@
-// What two processes that share a folder say to each other: client frames, and notes about the replica.
+// The protocol between the processes that share a directory. It carries client frames and JSON control messages.
 //
 // ```text
-// | length u32 | a client frame, whose kind is never 0 |      | length u32 | 0 | a Note, as JSON |
+// | length u32 | client frame (its first byte is never 0) |
+// | length u32 | 0 | IpcMessage as JSON |
 // ```
 import type { Socket } from 'node:net';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
@@ -17,11 +18,14 @@ export interface News extends Facts {
 }
 
 export type Note =
-  /** The holder's first word, and again at each change. `versions`: of the client protocol that it speaks. */
+  /**
+   * Sent by the owner on connect and after each change. `versions` is the range of client protocol versions that it
+   * supports.
+   */
   | { readonly what: 'news'; readonly news: News; readonly versions: readonly [min: number, max: number] }
-  /** The holder's last word: nobody is to take over. */
+  /** The owner's last message: the node has failed or rejected this client, and the client must not take over. */
   | { readonly what: 'end'; readonly error: Refusal }
-  /** To the holder, which answers each with `metrics` or `refused`. */
+  /** Sent to the owner, which responds with the metrics or with an error. */
   | { readonly what: 'measure' }
   | { readonly what: 'metrics'; readonly metrics: MetricsSnapshot }
   | { readonly what: 'refused'; readonly error: Refusal };
@@ -32,21 +36,21 @@ export interface Refusal {
 }
 
 export interface PipeEvents {
-  /** Valid during the call. An EraftError thrown here ends the pipe. */
+  /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */
   frame(frame: Uint8Array): void;
   note(note: Note): void;
-  /** The last event. */
+  /** Always the last event. */
   closed(): void;
 }
 
 const LENGTH_BYTES = 4;
 const NOTE = 0;
 
-/** One end. It never keeps the process alive. */
+/** One end of an IPC connection. It never keeps the process alive. */
 export class Pipe {
   readonly #socket: Socket;
   readonly #events: PipeEvents;
-  /** What has come of the next messages, and how much of it is needed to go on. */
+  /** Received bytes that do not yet form a message. Parsing resumes once there are `#neededBytes` of them. */
   #chunks: Buffer[] = [];
   #bytes = 0;
   #needed = LENGTH_BYTES;
@@ -67,7 +71,7 @@ export class Pipe {
     });
   }
 
-  /** Sends a copy, in one write with the others of this moment. */
+  /** Sends a copy of `message`. Messages of the same tick are combined into one write. */
   send(message: Uint8Array): void {
     const socket = this.#socket;
     if (!socket.writable) return;
@@ -95,7 +99,7 @@ export class Pipe {
     let rest = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     while (!this.#socket.destroyed) {
       const length = rest.length < LENGTH_BYTES ? 0 : rest.readUInt32LE();
-      if (length > LIMITS.clientFrameBytesMax) throw malformed(`a message of ${length} bytes`);
+      if (length > LIMITS.clientFrameBytesMax) throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
       this.#needed = LENGTH_BYTES + length;
       if (rest.length < this.#needed) break;
       const message = rest.subarray(LENGTH_BYTES, this.#needed);

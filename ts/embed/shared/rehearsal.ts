@@ -1,5 +1,5 @@
-// A process that may have to take over runs a replica in memory now and then, for a moment. Else a good part of its takeover would go
-// into compiling code that it has never run, or that V8 has dropped as unused.
+// JIT warm-up. A standby process periodically runs an in-memory node for a moment. Otherwise much of a takeover would
+// be spent compiling code that has never run, or that V8 has discarded as unused.
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.js';
@@ -10,21 +10,24 @@ import { ReplicaNode } from '../../kv/replica.js';
 import { forgetMemory, openStorage } from '../../storage/index.js';
 import { FOLDER } from './socket-file.js';
 
-/** Programs that only look in have ended by then. */
+/** Short-lived programs exit before the first warm-up. */
 const FIRST_MS = 500;
 const EVERY_MS = 60_000;
 
-/** Returns how to stop it. */
+/** Runs a warm-up periodically while `isStandby` returns true. Returns a function that stops it. */
 export function keepRehearsing(dir: string, clock: Clock, isStandingBy: () => boolean): () => void {
   const run = (): void => {
-    if (isStandingBy()) rehearse(dir).catch(() => undefined); // a takeover works without it
+    if (isStandingBy()) rehearse(dir).catch(() => undefined); // best effort: a takeover works without it
     timer = clock.after(EVERY_MS, run);
   };
   let timer = clock.after(FIRST_MS, run);
   return () => timer.cancel();
 }
 
-/** Touches no file. RocksDB makes its empty folder all the same, so that lies beside the socket. */
+/**
+ * Runs one warm-up. It writes no files, but RocksDB still creates an empty directory, which is placed next to the
+ * socket.
+ */
 export async function rehearse(dir: string): Promise<void> {
   const memory = randomUUID();
   try {

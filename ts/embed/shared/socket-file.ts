@@ -1,9 +1,11 @@
-// The socket in a shared folder: `shared/socket`. Its own folder keeps other users out, whatever the umask is.
+// The Unix socket of a shared directory, `shared/socket`. Its parent has mode 0700, which excludes other users whatever
+// the umask.
 //
-// SAFETY: a socket file that a dead process has left.
-// Claim:   the socket of a holder that lives is never removed by another process.
-// Why:     it is made and removed only while the lock of the data folder is held. The system frees that lock with its process.
-// Checked: test/embed/shared-processes.test.ts
+// SAFETY: a new owner deletes the socket file that a dead process has left.
+// Claim:   the socket of a live owner is never deleted by another process.
+// Why:     the file is created and deleted only under the data directory's lock, which the operating system releases
+//          when its process exits.
+// Tested:  test/embed/shared-processes.test.ts
 import { once } from 'node:events';
 import { chmod, mkdir, mkdtemp, rm, symlink, unlink } from 'node:fs/promises';
 import { connect, createServer, type Socket } from 'node:net';
@@ -13,26 +15,30 @@ import { EraftError } from '../../base/errors.js';
 
 export const FOLDER = 'shared';
 const SOCKET = 'socket';
-/** Of the path of a socket, on macOS; Linux has four more. Node cuts longer ones off without a word. */
+/**
+ * The maximum length of a socket path on macOS; Linux allows four more bytes. Node.js silently truncates longer paths.
+ */
 const PATH_BYTES_MAX = 103;
-/** Nobody listens, or not just now. */
+/** Connection errors which mean that no owner is currently accepting connections. */
 const NOBODY: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED', 'ECONNRESET', 'EAGAIN']);
 
 /**
- * For the holder of `dir`. Does not keep the process alive.
+ * Listens on the socket of `dir`. The caller must hold the directory's lock. The listener does not keep the process
+ * alive.
  *
- * @returns how to stop listening, before the folder is given up
- * @throws EraftError (rejects) ERAFT_IO
+ * @returns A function that stops listening. Call it before releasing the lock.
+ * @throws EraftError ERAFT_IO
  */
 export async function listenIn(dir: string, onSocket: (socket: Socket) => void): Promise<() => Promise<void>> {
   const folder = join(dir, FOLDER);
-  const remove = () => unlink(join(folder, SOCKET)).catch(() => undefined); // there is none, or the next `listen` says so
+  // If an existing file cannot be deleted, the next `listen` reports that.
+  const remove = () => unlink(join(folder, SOCKET)).catch(() => undefined);
   const server = createServer(onSocket).unref();
-  server.on('error', () => undefined); // who could not be accepted calls again
+  server.on('error', () => undefined); // a client that was not accepted retries
   try {
     await mkdir(folder, { recursive: true, mode: 0o700 });
     await Promise.all([chmod(folder, 0o700), remove()]);
-    // Exclusive: else the primary of node:cluster would listen in place of its worker.
+    // Without `exclusive`, the primary process of node:cluster would listen on behalf of its worker.
     await byShortPath(folder, (path) => once(server.listen({ path, exclusive: true }), 'listening'));
   } catch (cause) {
     server.close();
@@ -44,7 +50,7 @@ export async function listenIn(dir: string, onSocket: (socket: Socket) => void):
   };
 }
 
-/** Calls `onSocket` if somebody listens. @throws EraftError (rejects) ERAFT_IO */
+/** Connects and returns the result of `onSocket`, or undefined if no owner is listening. @throws EraftError ERAFT_IO */
 export async function connectIn<T>(dir: string, onSocket: (socket: Socket) => T): Promise<T | undefined> {
   const folder = join(dir, FOLDER);
   try {
@@ -63,7 +69,10 @@ export async function connectIn<T>(dir: string, onSocket: (socket: Socket) => T)
   }
 }
 
-/** A long path is reached through a link, which exists for this moment. */
+/**
+ * Calls `use` with the socket's path. If that is too long, passes a shorter one that goes through a temporary symbolic
+ * link.
+ */
 async function byShortPath<T>(folder: string, use: (path: string) => Promise<T>): Promise<T> {
   const fits = (place: string): boolean => Buffer.byteLength(join(place, SOCKET)) <= PATH_BYTES_MAX;
   if (fits(folder)) return await use(join(folder, SOCKET));
@@ -77,7 +86,7 @@ async function byShortPath<T>(folder: string, use: (path: string) => Promise<T>)
 }
 
 function unusable(folder: string, cause: unknown): EraftError {
-  const advice = 'Run all processes as one user, and keep the folder on a local file system';
+  const advice = 'Run all processes as the same user, and keep the data directory on a local file system';
   return new EraftError('ERAFT_IO', `cannot use the socket in ${folder}: ${(cause as Error).message}. ${advice}`, {
     cause,
   });

@@ -4,10 +4,10 @@ import { type Note, Pipe } from './pipe.js';
 
 type Asker = Parameters<FrameService['handle']>[1];
 
-/** A connection to the holder of a shared folder. For a link it stands in the place of the replica. */
+/** A connection to the owner of a shared directory. The Store's transport uses it in place of a local node. */
 export class Visit implements FrameService {
   readonly pipe: Pipe;
-  /** Resolves when it has ended: with whether the holder had said anything. */
+  /** Resolves when the connection closes, with true if the owner had sent a control message. */
   readonly over: Promise<boolean>;
   #asker: Asker | undefined;
 
