@@ -1,10 +1,12 @@
-// The commands that one replica proposed in one turn, as the journal holds them. Little-endian.
+// Codec for a journal batch, which holds the commands that one node proposed in one turn. Numbers are little-endian.
 //
 // ```text
-// 0          8          16
-// | origin   | sequence | length u32 | command … | length u32 | command … |
+// 0             8          16
+// | proposer id | sequence | length u32 | command … | length u32 | command … |
 // ```
-// `origin` is drawn when a replica is opened, `sequence` counts its batches; both are doubles. By them it finds who waits for the results.
+//
+// The proposer id is chosen at random when a node is opened, and `sequence` counts that proposer's batches. Both are
+// doubles. When a node applies a batch, they identify the local callers that await its results.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -19,7 +21,7 @@ export interface Batch {
   readonly commands: readonly Uint8Array[];
 }
 
-/** Builds one batch after the other in the same memory. */
+/** Encodes batches one after another into a reused buffer. */
 export class BatchWriter {
   readonly #buffer = Buffer.allocUnsafeSlow(LIMITS.valueBytesMax);
   #end = HEAD_BYTES;
@@ -35,7 +37,7 @@ export class BatchWriter {
     this.#end = at + bytes;
   }
 
-  /** Valid until the next `add`. */
+  /** Returns the encoded batch, which is valid until the next call of `add`. */
   finish(origin: number, sequence: number): Uint8Array {
     const batch = this.#buffer.subarray(0, this.#end);
     batch.writeDoubleLE(origin, 0);
@@ -45,7 +47,7 @@ export class BatchWriter {
   }
 }
 
-/** @throws EraftError ERAFT_DATA_DAMAGED */
+/** @throws ERAFT_DATA_DAMAGED */
 export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
   const view = new DataView(buffer, byteOffset, length);
   const commands: Uint8Array[] = [];
@@ -56,6 +58,6 @@ export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
     commands.push(new Uint8Array(buffer, byteOffset + at + LENGTH_BYTES, bytes));
     at += LENGTH_BYTES + bytes;
   }
-  if (at !== length) throw new EraftError('ERAFT_DATA_DAMAGED', 'a batch of the journal is cut off: restore a backup');
+  if (at !== length) throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
   return { origin: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
 }

@@ -1,10 +1,10 @@
-// ts/engine: a state machine of the user, replicated.
+// Connects the parts that replicate an application's own state machine on one node.
 //
-// In:   commands and questions. Out: calls of the user's StateMachine, and what it returns.
-// How:  commands and snapshots are rows of a replicated store that nobody else sees (rows.ts). proposer.ts adds batches to its journal,
-//       runner.ts applies them on every replica, snapshots.ts keeps the journal short.
-// Not:  consensus, sessions, members, disks, or how a replica catches up: all that is the store's.
-// May import: ts/embed, ts/kv, ts/client and below. Start here; replica.ts is what users see.
+// Commands and snapshots are stored as keys of a private replicated key-value store (rows.ts). proposer.ts appends
+// batches to the journal in that store, runner.ts applies them on every node, and snapshots.ts compacts the journal.
+// The store provides consensus, sessions, membership, persistence and catch-up.
+//
+// The public API is in replica.ts. This module may import ts/embed, ts/kv, ts/client and the layers below them.
 
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
@@ -26,19 +26,19 @@ const CALLS_MAX = 131_072;
 
 export interface EngineOptions extends SnapshotOptions {
   readonly stateMachine: StateMachine;
-  /** Tells the same time as `clock`, and keeps the process alive. */
+  /** A clock with the same time as `clock`, whose timers keep the process alive. */
   readonly deadlines: Clock;
-  /** Must not repeat itself in another process. */
+  /** A random source whose values must differ between processes. */
   readonly random: Random;
   readonly timeoutMs: number;
-  /** Every call rejects from now on. */
+  /** Called once after a fatal error. All later calls are rejected. */
   readonly onFailed: (error: EraftError) => void;
   readonly onSnapshotFailed: (error: unknown) => void;
 }
 
 export class Engine {
   readonly rows: Rows;
-  /** The state is rebuilt from what the store of this replica has. Rejects with what kept it from that. */
+  /** Resolves when the state machine has been rebuilt from this node's local store. Rejects if that fails. */
   readonly rebuilt: Promise<void>;
   readonly #o: EngineOptions;
   readonly #link: LocalLink;
@@ -46,10 +46,10 @@ export class Engine {
   readonly #waits: Waits;
   readonly #proposer: Proposer;
   readonly #snapshots: Snapshots;
-  /** Batches and questions that are not settled. */
+  /** The batches and queries that have not settled yet. */
   readonly #calls = new UnderWay();
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
-  /** Why no call is taken any more. */
+  /** Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted. */
   #refusal: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
@@ -97,7 +97,7 @@ export class Engine {
     return this.read(() => this.#o.stateMachine.query(question), o);
   }
 
-  /** Calls `look` when the state is as new as `o` asks for. */
+  /** Calls `readState` once the state machine is as up to date as `options.consistency` requires. */
   read<T>(look: () => T, o?: QueryOptions): Promise<T> {
     return this.#calls.track(this.#read(look, o));
   }
@@ -107,9 +107,9 @@ export class Engine {
     await this.#calls.track(this.#snapshots.demand());
   }
 
-  /** Waits so long for pending calls, and rejects the rest. The node stays open. */
+  /** Waits up to `timeoutMs` for pending calls, then rejects those that remain. Does not close the node. */
   async close(timeoutMs: number): Promise<void> {
-    this.#refusal ??= (outcome) => new EraftError('ERAFT_CLOSED', 'the replica is closed: open a new one', { outcome });
+    this.#refusal ??= (outcome) => new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });
     this.#proposer.flush();
     await new Promise<void>((resolve) => {
       const timer = this.#o.deadlines.after(timeoutMs, resolve);
@@ -121,16 +121,16 @@ export class Engine {
     await this.rows.close({ timeoutMs: 1 });
   }
 
-  // SAFETY: a linearizable question, at any replica.
-  // Claim:   it sees every command that any machine had applied when it was asked.
-  // Why:     such a command is committed, so a linearizable read of the journal's last position counts it. The question waits until
-  //          the machine here has come so far.
-  // Checked: test/engine/simulation.test.ts.
+  // SAFETY: linearizable queries, on any node.
+  // Claim:   a query observes every command that any node had applied when the query started.
+  // Why:     such a command is committed, so a linearizable read of the journal's last position includes it. The query
+  //          waits until the local state machine has reached that position.
+  // Tested:  test/engine/simulation.test.ts.
   async #read<T>(look: () => T, o: QueryOptions | undefined): Promise<T> {
     demandOptions(o);
     if (this.#refusal !== null) throw this.#refusal(undefined);
     if (this.#calls.size >= CALLS_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', `${this.#calls.size} calls are waiting. Call again later`);
+      throw new EraftError('ERAFT_OVERLOADED', `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`);
     const [timeoutMs, signal] = [timeoutOf(o?.timeoutMs, this.#o.timeoutMs), signalOf(o)];
     const deadline = this.#o.clock.now() + timeoutMs;
     const isStale = readModeOf(o).consistency === CONSISTENCY.stale;

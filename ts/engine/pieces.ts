@@ -1,10 +1,14 @@
-// The pieces of a snapshot, each behind its length (u32, little-endian), cut into chunks of one size.
+// Converts between the two forms of a snapshot: the variable-size pieces that the state machine produces, and the
+// fixed-size chunks that are stored. Each piece is prefixed with its length (u32, little-endian), so that its
+// boundaries are preserved.
 import { type Bytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 
 const LENGTH_BYTES = 4;
 
-/** A piece is copied before the next one is asked for. */
+/**
+ * Packs pieces into chunks. Each piece is copied before the next is requested, so the producer may reuse its buffer.
+ */
 export async function* chunksOf(
   pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
   chunkBytes: number,
@@ -13,7 +17,7 @@ export async function* chunksOf(
   let chunk = new Uint8Array(chunkBytes);
   let filled = 0;
   for await (const piece of pieces) {
-    demandBytes(piece, 'a piece of a snapshot');
+    demandBytes(piece, 'a snapshot piece');
     const bytes = typeof piece === 'string' ? Buffer.from(piece) : piece;
     length.writeUInt32LE(bytes.length);
     for (let rest of [length, bytes]) {
@@ -31,7 +35,12 @@ export async function* chunksOf(
   if (filled > 0) yield chunk.subarray(0, filled);
 }
 
-/** Each piece has memory of its own. @param bytes - of all chunks. @throws EraftError ERAFT_DATA_DAMAGED */
+/**
+ * Recovers the original pieces from chunks. Each piece owns its memory.
+ *
+ * @param totalBytes - The total size of all chunks.
+ * @throws ERAFT_DATA_DAMAGED if the chunks end in the middle of a piece.
+ */
 export async function* piecesOf(chunks: AsyncIterable<Uint8Array>, bytes: number): AsyncGenerator<Uint8Array> {
   const length = Buffer.alloc(LENGTH_BYTES);
   let left = bytes;
@@ -58,5 +67,5 @@ export async function* piecesOf(chunks: AsyncIterable<Uint8Array>, bytes: number
 }
 
 function cutOff(): EraftError {
-  return new EraftError('ERAFT_DATA_DAMAGED', 'the snapshot of the state machine is cut off: restore a backup');
+  return new EraftError('ERAFT_DATA_DAMAGED', 'the state machine snapshot is truncated. Restore the data from a backup');
 }

@@ -7,12 +7,12 @@ import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
 import type { Rows } from './rows.js';
 import type { Waits } from './waits.js';
 
-/** Without a result yet. Their bytes are bounded by the queue of `Rows`. */
+/** The limit on proposals that await a result. Their total size is bounded by the write queue of `JournalStore`. */
 const PROPOSALS_MAX = 131_072;
-/** Of one call of `apply`: the event loop stands still for it. */
+/** The limit on commands per batch, and so per call of `apply`, which blocks the event loop. */
 const BATCH_COMMANDS_MAX = 4_096;
 
-/** Those who wait for the commands of one batch. They give up together. */
+/** The callers that await the commands of one batch. They share a timeout and an abort signal. */
 interface Callers {
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
@@ -20,8 +20,8 @@ interface Callers {
 }
 
 /**
- * Gathers the commands of a turn into a batch, and hands out the results when the machine of this replica has applied it. Order, retries and
- * exactly-once are those of any write: the session of `Rows`.
+ * Collects the commands of one turn into a batch, and resolves their promises when the local state machine has applied
+ * it. The client session of `JournalStore` provides ordering, retries and deduplication, as for any other write.
  */
 export class Proposer {
   readonly #rows: Rows;
@@ -29,14 +29,14 @@ export class Proposer {
   readonly #origin: number;
   readonly #turn: Turn;
   readonly #writer = new BatchWriter();
-  /** By sequence. */
+  /** The batches that await their results, by sequence. */
   readonly #sent = new NumberMap<Callers>();
   readonly #onSent: (settled: Promise<void>) => void;
   #open: Callers | null = null;
   #sequence = 0;
   #count = 0;
 
-  /** @param origin - no other opening of any replica has had it */
+  /** @param proposerId - Must be unique across all nodes and restarts. */
   constructor(rows: Rows, waits: Waits, clock: Clock, origin: number, onSent: (settled: Promise<void>) => void) {
     this.#rows = rows;
     this.#waits = waits;
@@ -45,7 +45,7 @@ export class Proposer {
     this.#turn = new Turn(clock, () => this.flush());
   }
 
-  /** @throws EraftError ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
+  /** @throws ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
   add(command: Bytes, timeoutMs: number, signal: AbortSignal | undefined, resolve: (result: unknown) => void): void {
     const bytes = byteLength(command);
     if (bytes > COMMAND_BYTES_MAX) {
@@ -53,7 +53,7 @@ export class Proposer {
       throw new EraftError('ERAFT_VALUE_TOO_LARGE', text, { bytes, bytesMax: COMMAND_BYTES_MAX });
     }
     if (this.#count >= PROPOSALS_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', `${this.#count} proposals are waiting. Call again later`);
+      throw new EraftError('ERAFT_OVERLOADED', `${this.#count} proposals are pending; the limit is ${PROPOSALS_MAX}. Retry later`);
     if (this.#open?.timeoutMs !== timeoutMs || this.#open.signal !== signal || !this.#writer.fits(bytes)) this.flush();
     this.#writer.add(command, bytes);
     this.#open ??= { timeoutMs, signal, resolves: [] };
@@ -62,14 +62,14 @@ export class Proposer {
     else this.#turn.touch();
   }
 
-  /** Sends what has gathered. */
+  /** Sends the open batch, if there is one. */
   flush(): void {
     const callers = this.#open;
     this.#open = null;
     if (callers !== null) this.#onSent(this.#send(++this.#sequence, callers));
   }
 
-  /** A batch of any replica was applied here. */
+  /** Called for every batch that is applied locally. Resolves the callers if this proposer sent the batch. */
   onResults({ origin, sequence }: Batch, results: readonly unknown[]): void {
     if (origin !== this.#origin) return;
     let i = 0;
@@ -84,7 +84,7 @@ export class Proposer {
       const position = await this.#rows.add(this.#writer.finish(this.#origin, sequence), { timeoutMs, signal });
       await this.#waits.at(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
       if (!this.#sent.has(sequence)) return;
-      const why = 'this replica was so far behind that it has caught up by a snapshot';
+      const why = 'this node lagged so far that it caught up from a snapshot';
       throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${why}`);
     } catch (error) {
       for (const resolve of this.#take(sequence)) resolve(Promise.reject(error));

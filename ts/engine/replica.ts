@@ -19,19 +19,32 @@ import type { ReplicaRole } from '../kv/status/status.js';
 import { Engine } from './engine.js';
 import { demandStateMachine, messageOf, type QueryOptions, type StateMachine } from './state-machine.js';
 
+/** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
 export interface ReplicaOptions<Result = unknown, Question = unknown, Answer = unknown> extends NodeOptions {
-  /** In its first state, which is the same on all replicas. A new one for each opening. */
+  /**
+   * The state machine to replicate. It must be in its initial state, which must be the same on all nodes. Pass a new
+   * instance to every call of `open`.
+   */
   readonly stateMachine: StateMachine<Result, Question, Answer>;
-  /** A snapshot is made after so many bytes of commands, or as many as the last one had, if that is more. Default 16 MiB. */
+  /**
+   * The number of command bytes after which a snapshot is taken automatically. If the previous snapshot was larger, its
+   * size is used instead. At least 1. Default: 16 MiB.
+   */
   readonly snapshotAfterBytes?: number | undefined;
 }
 
+/**
+ * The events of a {@link ReplicatedStateMachine}. `leader`, `state` and `failed` are the same as for a `Store`. After
+ * `failed`, all calls reject with `ERAFT_FAILED` and the node closes itself.
+ */
 export interface ReplicaEvents extends Pick<StoreEvents, 'leader' | 'state' | 'failed'> {
-  /** An automatic snapshot was not completed. It is tried again; until then all commands are kept. */
+  /**
+   * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
+   */
   snapshotFailed: [error: unknown];
 }
 
-/** Who belongs to the cluster, and how that is changed. */
+/** The methods that list and change the nodes of a replicated state machine's cluster. See {@link Cluster}. */
 export type Members = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
 
 type Listener<N extends keyof ReplicaEvents> = (...args: ReplicaEvents[N]) => void;
@@ -39,11 +52,30 @@ type Listener<N extends keyof ReplicaEvents> = (...args: ReplicaEvents[N]) => vo
 const SNAPSHOT_AFTER_BYTES = 16 * MiB;
 const CHUNK_BYTES = 256 * KiB;
 const RANDOM_RANGE = 2 ** 48 - 1;
-/** A machine that was opened before has a state, and would get its commands twice. */
+/** The state machines that were already opened. Reopening one would apply its commands a second time. */
 const used = new WeakSet<StateMachine>();
 
-/** One replica of your own state machine, in this process. docs/engine.md shows how to use it. */
+/**
+ * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
+ * order. The state lives in memory, and is rebuilt after a restart from a snapshot and the commands after it. See
+ * docs/engine.md for a guide.
+ *
+ * @typeParam Result - The result of one command.
+ * @typeParam Query - The argument of `query`.
+ * @typeParam QueryResult - The result of `query`.
+ * @example
+ * const counter = await ReplicatedStateMachine.open({ dir: './counter', stateMachine: new Counter() });
+ * await counter.propose('5');
+ * console.log(await counter.query('sum'));
+ * await counter.close();
+ */
 export class Replica<Result = unknown, Question = unknown, Answer = unknown> implements AsyncDisposable {
+  /**
+   * Lists and changes the cluster's nodes.
+   *
+   * @example
+   * const nodes = await counter.cluster.nodes();
+   */
   readonly cluster: Members;
   readonly #node: ReplicaNode;
   readonly #engine: Engine;
@@ -64,12 +96,13 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
       deadlines: systemClock({ keepAlive: true }),
       random: () => randomInt(RANDOM_RANGE) / RANDOM_RANGE,
       onFailed: (error) => {
-        logger.error('the replica has stopped', { problem: error.message });
-        this.close().catch(() => undefined); // so that another one leads; whoever calls `close` hears how it went
+        logger.error('the replicated state machine has stopped after a fatal error', { problem: error.message });
+        // Close the node so that another one can lead. A close error is reported to any later caller of `close`.
+        this.close().catch(() => undefined);
         emitSafely(this.#events, 'failed', error);
       },
       onSnapshotFailed: (error) => {
-        logger.warn('a snapshot of the state machine was not completed', { problem: messageOf(error) });
+        logger.warn('cannot take a snapshot of the state machine', { problem: messageOf(error) });
         emitSafely(this.#events, 'snapshotFailed', error);
       },
     });
@@ -79,9 +112,21 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
   }
 
   /**
-   * Opens, or makes, a replica. Resolves when the state is rebuilt from its own folder; `ready` waits for the rest.
+   * Opens a node, and creates its data directory if necessary. Resolves when the state has been rebuilt from local
+   * data. Call {@link ready} to wait until the node has also caught up with the cluster.
    *
-   * @throws EraftError (rejects) as `Store.open`; ERAFT_CANNOT_APPLY: `apply` or `restore` threw
+   * @param options - The state machine, the data directory and, for a cluster, `id` and `peers` or `join`.
+   * @returns The open node. Call {@link close} to release its data directory.
+   * @throws {@link EraftError} `ERAFT_CANNOT_APPLY` if `apply` or `restore` throws during the rebuild,
+   *   `ERAFT_DATA_MISMATCH` if the directory belongs to a `Store`, or any error of `Store.open`.
+   * @throws TypeError if `stateMachine` lacks a method or was opened before.
+   * @example
+   * const counter = await ReplicatedStateMachine.open({
+   *   dir: './node-1',
+   *   id: 1,
+   *   peers: { 1: 'a:2470', 2: 'b:2470', 3: 'c:2470' },
+   *   stateMachine: new Counter(),
+   * });
    */
   static async open<Result, Question, Answer>(
     options: ReplicaOptions<Result, Question, Answer>,
@@ -91,7 +136,7 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
     demandStateMachine(stateMachine);
     if (snapshotAfterBytes !== undefined) demandInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
     const timeoutMs = timeoutOf(options.timeoutMs, LINKED_DEFAULTS.timeoutMs);
-    if (used.has(stateMachine)) throw new TypeError('this stateMachine was opened before: make a new one');
+    if (used.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
     const opening = ReplicaNode.open({ ...replicaOptionsOf(rest), kind: 'engine' });
     used.add(stateMachine);
     const node = await keepingAlive(opening).catch((error: unknown) => {
@@ -100,11 +145,12 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
     });
     const replica = new Replica<Result, Question, Answer>(node, options, timeoutMs);
     const { rebuilt } = replica.#engine;
-    // Until a cluster has formed there is nothing to read, and its other members may be opened only after this one.
+    // Do not wait for the rebuild before the cluster has formed. There is nothing to rebuild yet, and the caller may
+    // open the other nodes only after this call returns.
     const awaitsOthers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
     try {
       if (awaitsOthers)
-        rebuilt.catch(() => undefined); // told as 'failed'
+        rebuilt.catch(() => undefined); // reported through the 'failed' event
       else await keepingAlive(rebuilt);
       return replica;
     } catch (error) {
@@ -113,90 +159,161 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
     }
   }
 
-  /** When the majority is lost for good: as `Store.recover`. */
+  /**
+   * Performs an unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost
+   * permanently. Commands that this node had not received are lost. The options, result and errors are those of
+   * `Store.recover`.
+   *
+   * @example
+   * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
+   */
   static recover(options: RecoverOptions): Promise<string | null> {
     return keepingAlive(recover(options));
   }
 
+  /** This node's id in the cluster. */
   get id(): number {
     return this.#node.id;
   }
 
-  /** 32 hexadecimal digits, drawn when the cluster forms; '' until then. */
+  /** The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed. */
   get clusterId(): string {
     return this.#node.clusterId;
   }
 
-  /** The leader as this replica knows it; id 0: none. */
+  /** The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. */
   get leader(): { readonly id: number } {
     return this.#node.service.leader;
   }
 
+  /** This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. */
   get role(): ReplicaRole {
     return this.#node.service.role;
   }
 
   /**
-   * Resolves when there is a leader, and the state here has every command that was answered before this call.
+   * Waits until there is a leader and the local state includes every command that was acknowledged before this call.
    *
-   * @param o.timeoutMs - default: as long as it takes
+   * @param options.timeoutMs - The longest time to wait, in milliseconds. Default: no limit.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` on timeout, `ERAFT_ABORTED`, `ERAFT_FAILED`
+   *   or `ERAFT_CLOSED`.
+   * @example
+   * await counter.ready({ timeoutMs: 10_000 });
    */
   ready(o?: CallOptions): Promise<void> {
     return this.#engine.read(() => undefined, { signal: o?.signal, timeoutMs: o?.timeoutMs ?? TIMEOUT_MS_MAX });
   }
 
   /**
-   * Has every replica apply `command`, once. Resolves with its result when a majority has it on disk and it is applied here.
-   * Commands of one replica are applied in the order of their calls.
+   * Replicates `command` and applies it on every node. It can be called on any node. Each call is applied at most once,
+   * and exactly once if it resolves. Commands from one node are applied in call order.
    *
-   * @throws EraftError (rejects) whose `outcome` tells whether it may have been applied
+   * @param command - Bytes, or a string that is encoded as UTF-8. At most 1,048,556 bytes.
+   * @param options.timeoutMs - The timeout in milliseconds. Default: the `timeoutMs` given to `open`, or 5,000.
+   * @returns The result that the local `apply` returned, once the command is durable on a quorum and applied on this
+   *   node.
+   * @throws {@link EraftError} whose `outcome` is `'not-applied'` or `'unknown'`. Calling again after `'unknown'` may
+   *   apply the command twice. The codes include:
+   * - `ERAFT_VALUE_TOO_LARGE` if the command exceeds the size limit.
+   * - `ERAFT_OVERLOADED` if 131,072 proposals are already pending.
+   * - `ERAFT_UNAVAILABLE` or `ERAFT_TIMEOUT` on timeout.
+   * - `ERAFT_OUTCOME_UNKNOWN` if this node caught up from a snapshot, and so never computed the result.
+   * - `ERAFT_FAILED` or `ERAFT_CLOSED` if the node has stopped.
+   * @example
+   * const sum = await counter.propose('5');
    */
   propose(command: Bytes, o?: CallOptions): Promise<Result> {
     return traced('Replica', 'propose', undefined, () => this.#engine.propose(command, o)) as Promise<Result>;
   }
 
-  /** Asks the state machine of this replica. A linearizable question costs a round to the leader and a majority, and no disk. */
+  /**
+   * Runs a read-only query on the local state machine. A linearizable query first waits for a ReadIndex round, which
+   * needs a quorum but no disk write.
+   *
+   * @param query - Any value. It is passed to the state machine's `query` method without being copied.
+   * @param options.consistency - `'linearizable'` (the default) or `'stale'`.
+   * @param options.timeoutMs - The timeout in milliseconds. Default: the `timeoutMs` given to `open`, or 5,000.
+   * @returns The value that the state machine's `query` method returned.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` on timeout, `ERAFT_OVERLOADED` if 131,072
+   *   calls are already pending, or `ERAFT_FAILED` or `ERAFT_CLOSED` if the node has stopped. An error that the state
+   *   machine's `query` throws is passed through.
+   * @example
+   * const sum = await counter.query('sum');
+   * const possiblyOld = await counter.query('sum', { consistency: 'stale' });
+   */
   query(question: Question, o?: QueryOptions): Promise<Answer> {
     return traced('Replica', 'query', undefined, () => this.#engine.query(question, o)) as Promise<Answer>;
   }
 
-  /** Makes a snapshot now, for all replicas. They are also made by themselves. */
+  /**
+   * Takes a snapshot and replicates it to all nodes. Resolves when a snapshot includes every command that this node had
+   * applied at the time of the call. Calling it is optional, because snapshots are also taken automatically.
+   *
+   * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if another node starts a snapshot concurrently, or
+   *   `ERAFT_UNAVAILABLE` if this node is catching up. An error that the state machine's `snapshot` throws is passed
+   *   through.
+   * @example
+   * await counter.snapshot();
+   */
   snapshot(): Promise<void> {
     return this.#engine.snapshot();
   }
 
+  /**
+   * Collects the status of every node. A node that does not respond is reported as unreachable.
+   *
+   * @example
+   * const { leader, nodes } = await counter.status();
+   */
   status(o?: CallOptions): Promise<ClusterStatus> {
     return this.#engine.rows.status(o);
   }
 
+  /**
+   * Adds a listener for one of the {@link ReplicatedStateMachineEvents}.
+   *
+   * @example
+   * counter.on('failed', (error) => console.error(error));
+   */
   on<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
     this.#events.on(event, listener);
     return this;
   }
 
+  /** Adds a listener that is removed after its first call. */
   once<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
     this.#events.once(event, listener);
     return this;
   }
 
+  /** Removes a listener that was added with `on` or `once`. */
   off<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
     this.#events.off(event, listener);
     return this;
   }
 
-  /** Waits for pending calls, lets another replica lead, and ends: then the folder can be opened again. Idempotent. */
+  /**
+   * Waits for pending calls, transfers leadership if this node leads, and stops the node. The data directory can then
+   * be opened again. It is safe to call this more than once.
+   *
+   * @param options.timeoutMs - How long to wait for pending calls before they are rejected, in milliseconds. Default:
+   *   the `timeoutMs` given to `open`, or 5,000.
+   * @example
+   * await counter.close();
+   */
   async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
     const timeoutMs = timeoutOf(o?.timeoutMs, this.#timeoutMs);
     this.#closing ??= keepingAlive(this.#engine.close(timeoutMs).then(() => this.#node.close()));
     await this.#closing;
   }
 
+  /** Calls {@link close} at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 }
 
-/** Without shards: each replica needs the whole journal. */
+/** Exposes only the membership methods. Shard operations are excluded because every node needs the whole journal. */
 function membersOf(cluster: Cluster): Members {
   return {
     nodes: (o) => cluster.nodes(o),

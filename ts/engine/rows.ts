@@ -1,24 +1,27 @@
-// What an engine keeps in the replicated store beneath it. Numbers in keys are u64, big-endian.
+// The journal and snapshots of a replicated state machine, stored as keys of its private key-value store. Numbers in
+// keys are big-endian u64.
 //
 // ```text
-// j               the last position of the journal      h            Head, as JSON: the snapshot that counts
-// j <position>    a batch (batch.ts)                    c <id> <n>   chunk n of a snapshot (pieces.ts)
-//                                                       w            its revision is the id of the one that may be written
+// j               the journal's last position
+// j <position>    one batch (batch.ts)
+// h               the current snapshot's SnapshotHead, as JSON
+// c <id> <n>      chunk n of snapshot <id> (pieces.ts)
+// w               a fencing key: its revision is the id of the only snapshot that may be written
 // ```
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
 import type { CallOptions, Operation } from '../client/key-value.js';
 import { LinkedKeyValue } from '../client/linked-key-value.js';
 
-/** A place in the journal. */
+/** A point in the journal. */
 export interface Mark {
-  /** Of the last batch before it. They count from 1. */
+  /** The position of the last batch up to this point. Positions count from 1. */
   readonly position: number;
-  /** Of all batches up to there. */
+  /** The total size of all batches up to this point. */
   readonly journalBytes: number;
 }
 
-/** A complete snapshot. */
+/** The metadata of a complete snapshot. */
 export interface Head extends Mark {
   readonly id: number;
   readonly bytes: number;
@@ -26,27 +29,27 @@ export interface Head extends Mark {
 
 export const NO_SNAPSHOT: Head = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
 
-/** The engine's own calls do not depend on how long its user likes to wait. */
+/** Options for internal calls, which must not depend on the application's timeout setting. */
 const OWN = { timeoutMs: 10_000 } as const;
 const LOCAL = { ...OWN, consistency: 'stale' } as const;
-/** Proposals wait while a deletion walks its rows. */
+/** The approximate size of one range deletion. It is limited because proposals wait while a deletion scans its keys. */
 const DELETE_BYTES = 4 * MiB;
 const DELETE_KEYS_MAX = 4_096;
 
 export class Rows extends LinkedKeyValue {
   readonly #text = this.as('bytes', 'utf8');
 
-  /** Adds a batch to the journal, exactly once. Copied before this returns. Resolves with its position. */
+  /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
   async add(batch: Uint8Array, o: CallOptions): Promise<number> {
     return (await this.journal('j', batch, o)).value;
   }
 
-  /** Linearizable. */
+  /** Returns the journal's last position, using a linearizable read. */
   async lastPosition(o: CallOptions): Promise<number> {
     return Number((await this.#text.get('j', o)) ?? 0);
   }
 
-  /** The batches behind `position` that this replica holds, page by page. Old ones may be gone. */
+  /** Yields pages of the locally stored batches after `position`. Old batches may already have been deleted. */
   async *batches(position: number): AsyncGenerator<{ position: number; batch: Uint8Array }[]> {
     for await (const page of this.scan({ gte: keyOf('j', position + 1), lt: 'k', ...LOCAL }).pages())
       yield page.map(({ key, value }) => ({ position: Number(Buffer.from(key).readBigUInt64BE(1)), batch: value }));
@@ -57,10 +60,15 @@ export class Rows extends LinkedKeyValue {
     return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as Head);
   }
 
-  /** @throws EraftError ERAFT_SNAPSHOT_LOST: a newer snapshot has taken its place */
+  /**
+   * Yields the chunks of a snapshot in order.
+   *
+   * @throws ERAFT_SNAPSHOT_LOST if a newer snapshot has replaced it.
+   */
   async *chunks({ id, bytes }: Head): AsyncGenerator<Uint8Array> {
     let [count, found] = [0, 0];
-    // A slow reader loses its view. Chunks never change, so it goes on in another one.
+    // The scan's read snapshot expires if the consumer is slow. Chunks are immutable, so resume with a new scan for as
+    // long as each scan makes progress.
     for (let first = -1; first < count && found < bytes; ) {
       first = count;
       try {
@@ -77,7 +85,10 @@ export class Rows extends LinkedKeyValue {
     if (found !== bytes) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'a newer snapshot has replaced this one');
   }
 
-  /** Resolves with the id of a new snapshot, higher than all before. Those that were begun earlier can write nothing any more. */
+  /**
+   * Starts a snapshot and resolves with its id, which is higher than all earlier ids. This fences off the writes of all
+   * snapshots that were started earlier.
+   */
   async beginSnapshot(): Promise<number> {
     return (await this.put('w', '', OWN)).revision;
   }
@@ -90,7 +101,7 @@ export class Rows extends LinkedKeyValue {
     return this.#writeAs(head.id, { put: 'h', value: JSON.stringify(head) });
   }
 
-  /** Of the snapshots with ids from `first` on that are less than `end`. */
+  /** Deletes the chunks of the snapshots whose ids are in [first, end). */
   dropChunks(first: number, end: number, chunkBytes: number): Promise<void> {
     return this.#drop(keyOf('c', first), keyOf('c', end), chunkBytes);
   }
@@ -101,7 +112,7 @@ export class Rows extends LinkedKeyValue {
 
   async #writeAs(id: number, operation: Operation): Promise<void> {
     const { ok } = await this.transact([operation], { ...OWN, when: [{ key: 'w', revision: id }] });
-    if (!ok) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'another replica has begun a snapshot, which ends this one');
+    if (!ok) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot was aborted because another node started a newer one');
   }
 
   async #drop(gte: Uint8Array, lt: Uint8Array, rowBytes: number): Promise<void> {

@@ -6,27 +6,31 @@ import { piecesOf } from './pieces.js';
 import { type Head, type Mark, NO_SNAPSHOT, type Rows } from './rows.js';
 import { messageOf, resultsOf, type StateMachine, snapshotOf } from './state-machine.js';
 
-/** What a batch takes in the store besides its own bytes, about. */
+/** The approximate storage overhead per batch. */
 const ROW_BYTES = 64;
 const RETRY_MS = 20;
 
 export interface RunnerListener {
   onResults(batch: Batch, results: readonly unknown[]): void;
-  /** The state is whole, and may have got on. */
+  /** Called when the state is valid and may have advanced. */
   onProgress(): void;
-  /** It has all that the store of this replica had a moment ago. */
+  /** Called when the state machine has applied all batches that the last scan of the local store found. */
   onCaughtUp(): void;
   onFailed(error: unknown): void;
 }
 
-// SAFETY: the state of the user's machine.
-// Claim:   whenever it is asked, or a snapshot is taken, it is the result of the batches 1 to `position`, each applied once.
-// Why:     the store holds only what is committed, and numbers batches without gaps. Only the batch `position + 1` is applied; where
-//          that is gone, the snapshot is read. From the beginning of a restore to its undisturbed end the state is not whole. After
-//          an `apply` that threw it never is again.
-// Rests:   the newest batch is never dropped, so a gap shows (snapshots.ts).
-// Checked: test/engine/simulation.test.ts; test/engine/runner.test.ts.
-/** Feeds the user's state machine from the store of this replica. Nobody else changes that machine. */
+// SAFETY: the state of the application's state machine.
+// Claim:   whenever the state is queried or snapshotted, it is the result of applying batches 1 to `position` once
+//          each.
+// Why:     the store holds only committed batches, and numbers them without gaps. Only batch `position + 1` is ever
+//          applied. If that batch was deleted, the snapshot is restored instead. The state counts as invalid from the
+//          start of a restore until a restore succeeds, and is never used again after `apply` has thrown.
+// Assumes: the newest batch is never deleted, so a gap is always detected (snapshots.ts).
+// Tested:  test/engine/simulation.test.ts; test/engine/runner.test.ts.
+/**
+ * Applies the journal in the local store to the application's state machine. No other class modifies that state
+ * machine.
+ */
 export class Runner {
   readonly #machine: StateMachine;
   readonly #rows: Rows;
@@ -37,7 +41,7 @@ export class Runner {
   #isStopped = false;
   #isRunning = false;
   #hasNews = false;
-  /** A snapshot is being taken. */
+  /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
   #taking: Promise<unknown> | null = null;
 
   constructor(machine: StateMachine, rows: Rows, clock: Clock, listener: RunnerListener) {
@@ -51,12 +55,12 @@ export class Runner {
     return this.#mark;
   }
 
-  /** May the machine be asked, and has it applied this batch? */
+  /** Returns whether the state machine can be queried and has applied the batch at `position`. */
   has(position: number): boolean {
     return this.#isWhole && !this.#isStopped && position <= this.#mark.position;
   }
 
-  /** The store may have more. */
+  /** Schedules a check of the local store for new batches. */
   wake(): void {
     this.#hasNews = true;
     if (this.#isRunning) return;
@@ -68,7 +72,10 @@ export class Runner {
     this.#isStopped = true;
   }
 
-  /** Lets `take` have the pieces of the state at `mark`. One at a time, and only while the state is whole. */
+  /**
+   * Passes `consume` the pieces of a snapshot at the position `applied`. The caller must take only one snapshot at a
+   * time, and only while the state is valid.
+   */
   async capture<T>(take: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
     const taken = take(snapshotOf(this.#machine));
     const end = (): void => {
@@ -129,7 +136,10 @@ export class Runner {
     this.#listener.onProgress();
   }
 
-  /** What keeps the pieces from coming is no fault of the machine, and counts whatever the machine makes of it. */
+  /**
+   * Restores the state machine from a snapshot. An error in reading the chunks takes precedence over the outcome of
+   * `restore`, even if `restore` catches it, because the state machine did not cause it.
+   */
   async #read(head: Head): Promise<void> {
     let trouble: unknown;
     const pieces = piecesOf(
@@ -146,7 +156,7 @@ export class Runner {
     try {
       await this.#machine.restore(pieces);
       if ((await pieces.next()).done !== true)
-        throw new TypeError('restore has returned before it had read all pieces');
+        throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {
       trouble ??= cannot('restore its snapshot', cause);
     }
@@ -161,7 +171,7 @@ export class Runner {
 }
 
 function cannot(what: string, cause: unknown): EraftError {
-  const advice = 'The replica has stopped, and nothing is lost. Correct the state machine, and open it again';
+  const advice = 'The node has stopped and no data is lost. Fix the state machine and open the node again';
   return new EraftError('ERAFT_CANNOT_APPLY', `the state machine cannot ${what}: ${messageOf(cause)}. ${advice}`, {
     cause,
   });

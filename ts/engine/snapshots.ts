@@ -5,12 +5,15 @@ import { chunksOf } from './pieces.js';
 import { type Head, NO_SNAPSHOT, type Rows } from './rows.js';
 import type { Runner } from './runner.js';
 
-/** On their way at once: proposals queue behind no more. */
+/** The limit on concurrent chunk writes, which bounds how long proposals queue after them. */
 export const CHUNKS_SENT_MAX = 4;
-/** Taken from the machine and not yet written. A state that fits holds `apply` up only while it is copied. */
+/**
+ * The limit on chunks that were read from the state machine but are not yet written. A state that fits within it blocks
+ * `apply` only while it is being copied.
+ */
 const CHUNKS_HELD_MAX = 256;
 const RETRY_MS = 2_000;
-/** For the machine to give the pieces of one chunk. `apply` waits meanwhile. */
+/** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_MS = 60_000;
 
 export interface SnapshotOptions {
@@ -19,19 +22,24 @@ export interface SnapshotOptions {
   readonly chunkBytes: number;
 }
 
-// SAFETY: what is dropped is gone on all replicas.
-// Claim:   at every index of the log, the head names a complete snapshot, and all batches behind it are there.
-// Why:     the head is written when all its chunks are, and only if no other snapshot was begun since its own. So ids of heads rise, and
-//          the head that was read after the beginning is the one that is replaced: positions rise, too. Dropped are chunks that
-//          no head can name any more, and batches up to the head before. Such a deletion is right however late it comes.
-// Rests:   `Rows.putHead` is conditional.
-// Checked: test/engine/simulation.test.ts; test/engine/runner.test.ts.
-/** Writes snapshots of the user's machine into the replicated store, and drops what they make needless. */
+// SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
+// Claim:   at every log index, the head refers to a complete snapshot, and all later batches exist.
+// Why:     a head is written only after all its chunks, and only if no newer snapshot was started. So head ids
+//          increase,
+//          and the head that is read after starting a snapshot is the one that it replaces. So positions increase too.
+//          Only two things are deleted: chunks that no future head can refer to, and batches up to the previous head.
+//          Both deletions are safe however late they are applied.
+// Assumes: `JournalStore.putHead` is a conditional write.
+// Tested:  test/engine/simulation.test.ts; test/engine/runner.test.ts.
+/**
+ * Writes snapshots of the application's state machine to the replicated store, and deletes the data that they
+ * supersede.
+ */
 export class Snapshots {
   readonly #rows: Rows;
   readonly #runner: Runner;
   readonly #o: SnapshotOptions;
-  /** As it was read last: another replica may have written a newer one. */
+  /** The head as it was last read or written. Another node may have written a newer one since. */
   #head: Head = NO_SNAPSHOT;
   #work: Promise<void> | null = null;
   #notBefore = Number.NEGATIVE_INFINITY;
@@ -42,13 +50,16 @@ export class Snapshots {
     this.#o = options;
   }
 
-  /** Not before the journal has grown by the size of the last one: so a large state is written seldom. */
+  /**
+   * A snapshot is due only after the journal has grown by at least the previous snapshot's size, so a large state is
+   * written rarely.
+   */
   get #isDue(): boolean {
     const grown = this.#runner.mark.journalBytes - this.#head.journalBytes;
     return grown >= Math.max(this.#o.snapshotAfterBytes, this.#head.bytes);
   }
 
-  /** Begins one, if it is time. */
+  /** Starts a snapshot if one is due and none is in progress. */
   consider(onFailed: (error: unknown) => void): void {
     const { clock } = this.#o;
     if (this.#work !== null || !this.#isDue || clock.now() < this.#notBefore) return;
@@ -58,7 +69,7 @@ export class Snapshots {
     });
   }
 
-  /** Resolves when there is one with all that is applied here now. */
+  /** Resolves when a snapshot includes every batch that is currently applied on this node. */
   async demand(): Promise<void> {
     const { position } = this.#runner.mark;
     while (this.#work !== null) await this.#work.catch(() => undefined);
@@ -78,17 +89,18 @@ export class Snapshots {
     if (!isNeeded()) return;
     const id = await rows.beginSnapshot();
     const before = await rows.head('linearizable');
-    await rows.dropChunks(before.id + 1, id, chunkBytes); // of those that were never completed
+    await rows.dropChunks(before.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { mark } = runner;
     if (mark.position <= before.position) return;
-    if (!runner.has(0)) throw new EraftError('ERAFT_UNAVAILABLE', 'this replica is catching up. Call again later');
+    if (!runner.has(0)) throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     const { bytes, writes } = await runner.capture((pieces) => this.#send(id, pieces));
     await Promise.all(writes);
     const head = { ...mark, id, bytes };
     await rows.putHead(head);
     this.#head = head;
     await rows.dropChunks(0, id, chunkBytes);
-    await rows.dropBatchesUpTo(before); // later ones stay: who lags a little needs no snapshot
+    // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
+    await rows.dropBatchesUpTo(before);
   }
 
   async *#unstalled(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
@@ -96,7 +108,7 @@ export class Snapshots {
       for (;;) {
         const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
           const timer = this.#o.clock.after(STALL_MS, () =>
-            reject(new Error(`the pieces of the snapshot have stalled for ${STALL_MS} ms`)),
+            reject(new Error(`the state machine did not produce the next snapshot chunk within ${STALL_MS} ms`)),
           );
           chunks
             .next()
@@ -107,11 +119,14 @@ export class Snapshots {
         yield next.value;
       }
     } finally {
-      chunks.return(undefined).catch(() => undefined); // not awaited: it may never go on
+      chunks.return(undefined).catch(() => undefined); // not awaited, because a stalled generator may never return
     }
   }
 
-  /** Resolves when the last piece is taken, with the writes that may still be under way. */
+  /**
+   * Writes the pieces as chunks. Resolves as soon as the last piece was read, with the writes that may still be in
+   * flight.
+   */
   async #send(
     id: number,
     pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
@@ -129,7 +144,7 @@ export class Snapshots {
       });
       writes.push(write);
       if (writes.length > CHUNKS_HELD_MAX) await writes.shift();
-      await new Promise<void>((resolve) => this.#o.clock.endOfTurn(resolve)); // heartbeats go on
+      await new Promise<void>((resolve) => this.#o.clock.endOfTurn(resolve)); // yield, so that heartbeats are sent
     }
     return { bytes, writes };
   }

@@ -2,58 +2,114 @@ import type { Bytes } from '../base/bytes.js';
 import type { CallOptions } from '../client/key-value.js';
 
 /**
- * Your state, in memory. Each replica has one, and gives it the same commands in the same order.
+ * The interface that your in-memory state implements to be replicated by a `ReplicatedStateMachine`. Each node has its
+ * own instance, and applies the same commands to it in the same order.
  *
- * Results, questions and answers never leave the process: they can be any values.
+ * The methods run on the event loop that also sends heartbeats, so each call must take much less time than
+ * `electionTimeoutMs`. Results and queries never leave the process and are not copied. They can be any values, but do
+ * not return an object that a later command modifies.
+ *
+ * @typeParam Result - The result of one command.
+ * @typeParam Query - The argument of `query`.
+ * @typeParam QueryResult - The result of `query`.
+ * @example
+ * class Counter implements StateMachine<number, 'sum', number> {
+ *   sum = 0;
+ *   apply(commands: readonly Uint8Array[]) {
+ *     return commands.map((command) => (this.sum += Number(Buffer.from(command).toString())));
+ *   }
+ *   query() {
+ *     return this.sum;
+ *   }
+ *   snapshot() {
+ *     return [String(this.sum)];
+ *   }
+ *   async restore(pieces: AsyncIterable<Uint8Array>) {
+ *     for await (const piece of pieces) this.sum = Number(Buffer.from(piece).toString());
+ *   }
+ * }
  */
 export interface StateMachine<Result = unknown, Question = unknown, Answer = unknown> {
   /**
-   * Changes the state, and returns one result for each command. Both must follow from state and commands alone: no clock, no chance, no I/O.
+   * Applies committed commands to the state. It must be synchronous and deterministic: no clock, randomness or I/O.
+   * Commands are applied again after a restart, so it must not have external side effects.
    *
-   * Refuse a command by its result. If this throws, the replica stops.
+   * To reject a command, return a result that says so. If this method throws, the node stops with `ERAFT_FAILED`.
    *
-   * @param commands - they share their memory: copy what you keep
+   * @param commands - Up to 4,096 commands, in order. They share one buffer, so copy any bytes that you keep.
+   * @returns One result per command, in the same order.
    */
   apply(commands: readonly Uint8Array[]): readonly Result[];
-  /** Answers from the state, and does not change it. What it throws rejects that call alone. */
+  /**
+   * Reads from the state, and must not modify it. If this method throws, only that query is rejected.
+   *
+   * @param query - The value that was passed to `ReplicatedStateMachine.query`.
+   */
   query(question: Question): Answer;
-  /** The whole state, in pieces of any size. `apply` waits until the last one is taken, unless `concurrentSnapshot` is set. */
+  /**
+   * Serializes the whole state. `apply` is paused until the last piece has been read, unless `concurrentSnapshot` is
+   * set. If this method throws or stalls for a minute, the snapshot fails and is retried later.
+   *
+   * @returns Strings or byte arrays of any size, as an array, a generator or a stream.
+   */
   snapshot(): Iterable<Bytes> | AsyncIterable<Bytes>;
-  /** Forgets the state, and takes that of a snapshot: the same pieces in the same order. No `apply` or `query` comes meanwhile. */
+  /**
+   * Replaces the whole state with that of a snapshot. It may be called on an instance that already has state, and is
+   * called again if reading the snapshot is interrupted. `apply` and `query` are not called until it resolves. If it
+   * throws, the node stops.
+   *
+   * @param pieces - The pieces that `snapshot` produced, as bytes, with the same order and boundaries. All of them must
+   *   be read.
+   */
   restore(pieces: AsyncIterable<Uint8Array>): Promise<void>;
-  /** True: the pieces show the state at the call of `snapshot`, however it changes later. So `apply` need not wait. */
+  /**
+   * Set this to true to let `apply` run while a snapshot is being read. `snapshot` must then capture a copy or an
+   * immutable version of the state before it returns. Note that a generator's body runs only later. Default: false.
+   */
   readonly concurrentSnapshot?: boolean;
 }
 
+/** Options for `ReplicatedStateMachine.query`. */
 export interface QueryOptions extends CallOptions {
-  /** Default 'linearizable': sees every command that was answered before, at any replica. 'stale': what this replica has now. */
+  /**
+   * `'linearizable'` (the default) observes every command that was acknowledged on any node before the call. `'stale'`
+   * reads the local state without contacting other nodes, and may return old data.
+   */
   consistency?: 'linearizable' | 'stale';
 }
 
-/** @throws TypeError */
+/** @throws TypeError if `machine` does not implement `StateMachine`. */
 export function demandStateMachine(machine: Partial<StateMachine> | undefined): void {
   if (typeof machine === 'function')
-    throw new TypeError('stateMachine must be an object, not its class: is a new missing?');
+    throw new TypeError('stateMachine must be an instance, not a class. Did you forget `new`?');
   for (const name of ['apply', 'query', 'snapshot', 'restore'] as const) {
     if (typeof machine?.[name] !== 'function')
       throw new TypeError(`stateMachine must be an object with apply, query, snapshot and restore: ${name} is missing`);
   }
 }
 
-/** @throws what `apply` throws; TypeError */
+/**
+ * Calls `machine.apply`, and passes on any error that it throws.
+ *
+ * @throws TypeError if it does not return one result per command.
+ */
 export function resultsOf(machine: StateMachine, commands: readonly Uint8Array[]): readonly unknown[] {
   const { length } = commands;
   const results = machine.apply(commands);
   if (Array.isArray(results) && results.length === length) return results;
-  Promise.resolve(results).catch(() => undefined); // of an async apply, which must not end the process
-  throw new TypeError(`apply must return an array with one result for each command (${length}), and no promise`);
+  Promise.resolve(results).catch(() => undefined); // avoid an unhandled rejection if `apply` is async
+  throw new TypeError(`apply must synchronously return an array with one result per command (expected ${length})`);
 }
 
-/** @throws what `snapshot` throws; TypeError */
+/**
+ * Calls `machine.snapshot`, and passes on any error that it throws.
+ *
+ * @throws TypeError if it returns a single piece instead of an iterable of pieces.
+ */
 export function snapshotOf(machine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
   const pieces = machine.snapshot();
   if (typeof pieces !== 'string' && !ArrayBuffer.isView(pieces)) return pieces;
-  throw new TypeError('snapshot must return a list of pieces: write [piece]');
+  throw new TypeError('snapshot must return an iterable of pieces. Wrap a single piece in an array: [piece]');
 }
 
 export function messageOf(thrown: unknown): string {

@@ -2,11 +2,10 @@ import type { Clock } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 import { aborted, Call, PendingCalls } from '../client/call.js';
 
-/** Who waits, and how long. */
 export interface Patience {
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
-  /** What it is told when it gives up: 'unknown' for proposals, undefined for questions. */
+  /** The outcome to report if the wait fails: `'unknown'` for proposals, and undefined for queries. */
   readonly outcome: Outcome | undefined;
 }
 
@@ -23,26 +22,26 @@ class Wait extends Call {
   }
 
   expired(outcome: Outcome | undefined): EraftError {
-    const why = 'the state machine of this replica has not caught up in time';
-    if (outcome === undefined) return new EraftError('ERAFT_READ_TIMEOUT', `no answer: ${why}`);
-    return new EraftError('ERAFT_TIMEOUT', `the command is committed, but there is no result: ${why}`);
+    const why = 'the local state machine did not catch up in time';
+    if (outcome === undefined) return new EraftError('ERAFT_READ_TIMEOUT', `the query timed out: ${why}`);
+    return new EraftError('ERAFT_TIMEOUT', `the command is committed, but its result is not available: ${why}`);
   }
 }
 
-/** Calls that wait until the state machine of this replica has come to a position. */
+/** Tracks the calls that wait for the local state machine to reach a journal position. */
 export class Waits {
   readonly #has: (position: number) => boolean;
   readonly #pending: PendingCalls;
   #waits = new Map<Wait, { readonly position: number; readonly go: () => void }>();
   #ended: ((outcome: Outcome | undefined) => EraftError) | null = null;
 
-  /** @param clock - its timers keep the process alive */
+  /** @param clock - A clock whose timers keep the process alive. */
   constructor(clock: Clock, has: (position: number) => boolean) {
     this.#has = has;
     this.#pending = new PendingCalls(clock, () => this.#pending.endTurn());
   }
 
-  /** Calls `run` at a moment when the machine is there, and resolves with what it returns. */
+  /** Calls `callback` synchronously once the state machine has applied `position`, and resolves with its result. */
   at<T>(position: number, { deadline, signal, outcome }: Patience, run: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) throw this.#ended(outcome);
@@ -57,7 +56,7 @@ export class Waits {
     });
   }
 
-  /** The machine has got on. */
+  /** Resumes the waiters whose position has been applied. */
   release(): void {
     for (const [wait, { position, go }] of this.#waits) {
       if (!this.#has(position)) continue;
@@ -69,10 +68,11 @@ export class Waits {
         wait.rejectNow(error);
       }
     }
-    if (this.#waits.size === 0) this.#waits = new Map(); // an old one would keep them alive (base/number-map.ts)
+    // Replace the empty Map, because a long-lived Map can keep deleted entries alive (see base/number-map.ts).
+    if (this.#waits.size === 0) this.#waits = new Map();
   }
 
-  /** Rejects those that wait, and all that come. */
+  /** Rejects all current and future waiters. */
   end(error: (outcome: Outcome | undefined) => EraftError): void {
     this.#ended ??= error;
     this.#pending.giveUpAll(error);
