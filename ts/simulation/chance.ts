@@ -1,42 +1,52 @@
 import { seededRandom } from '../base/random.js';
 
-/** Draws from a seed. Each part of a run has a stream of its own, so that one part can change and the others do not. */
+/**
+ * A seeded pseudo-random generator. Each component of a simulation has its own named stream, so that a change to one
+ * component does not alter the values that the others draw.
+ */
 export class Chance {
+  /** Returns a uniformly distributed number in [0, 1). */
   readonly next: () => number;
 
   constructor(seed: number, part: string) {
     let state = seed >>> 0;
     for (const letter of part) state = Math.imul(state ^ letter.charCodeAt(0), 0x01000193) >>> 0;
     this.next = seededRandom(state);
-    for (let i = 0; i < 4; i++) this.next(); // seeds that lie side by side begin alike
+    for (let i = 0; i < 4; i++) this.next(); // discard the first values, which are similar for adjacent seeds
   }
 
+  /** Returns true with the given probability, from 0 to 1. */
   chance(probability: number): boolean {
     return this.next() < probability;
   }
 
-  /** least <= x < most */
+  /** Returns a uniformly distributed number in [min, max). It is not rounded to an integer. */
   between(least: number, most: number): number {
     return least + (most - least) * this.next();
   }
 
-  /** 0 <= integer < bound */
+  /** Returns a uniformly distributed integer in [0, bound). */
   below(bound: number): number {
     return Math.floor(bound * this.next());
   }
 
-  /** Many small ones, few large ones. */
+  /** Returns an exponentially distributed number with the given mean. */
   exponential(mean: number): number {
     return -mean * Math.log(1 - this.next());
   }
 
+  /**
+   * Returns a random element of `list`.
+   *
+   * @throws Error if the list is empty.
+   */
   pick<T>(list: readonly T[]): T {
     const item = list[this.below(list.length)];
-    if (item === undefined) throw new Error('nothing to pick from');
+    if (item === undefined) throw new Error('cannot pick from an empty list');
     return item;
   }
 
-  /** Each with its own probability to be there. */
+  /** Returns a subset that includes each element independently with the given probability. */
   subset<T>(list: readonly T[], probability: number): T[] {
     return list.filter(() => this.chance(probability));
   }

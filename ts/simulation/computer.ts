@@ -17,7 +17,7 @@ const CHUNK_BYTES = 2 * KiB;
 const FRAMES_OF_A_RECORD = 8;
 export const TIMEOUT_MS = 1_000;
 
-/** How it comes to its cluster. */
+/** The options with which a node forms or joins its cluster. */
 export type Origin = Pick<ReplicaOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
 
 interface Process {
@@ -27,12 +27,12 @@ interface Process {
   readonly subject: Subject;
 }
 
-/** A disk in memory, which stays, and the process of a replica, which comes and goes. */
+/** One simulated node: an in-memory disk that survives crashes, and a process that can be crashed and restarted. */
 export class Computer {
-  /** 0: it has not joined yet. */
+  /** The node id. Zero until the node has joined. */
   id = 0;
   process: Process | null = null;
-  /** Its disk does nothing meanwhile. */
+  /** True while the node's disk makes no progress. */
   isStalled = false;
   readonly #world: World;
   readonly #referee: Referee;
@@ -68,21 +68,21 @@ export class Computer {
       ...{ stateMachine, clock, deadlines: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
-      onSnapshotFailed: () => undefined, // those of the user's making are reported by `Observed`
+      onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
     world.trace.note(`replica ${this.id} starts`);
     this.process = { clock, node, engine, subject: stateMachine.subject };
-    engine.rebuilt.catch(() => undefined); // `onFailed` hears of it
+    engine.rebuilt.catch(() => undefined); // reported through `onFailed`
     this.#load.begin(engine, clock);
   }
 
-  /** After a pause. */
+  /** Resumes the process after a pause. */
   resume(): void {
     this.process?.clock.resume();
     if (this.process !== null && this.#network?.host != null) this.#world.hub.join(this.#network);
   }
 
-  /** The power fails: what was not synced is lost or torn. */
+  /** Simulates a power failure. Writes that were not synced are lost or torn. */
   async crash(): Promise<void> {
     const [process, storage] = [this.process, this.#storage];
     this.process = null;
@@ -93,7 +93,7 @@ export class Computer {
     await this.#world.outside(async () => await (process?.node.close({ handOver: false }) ?? storage?.close()));
   }
 
-  /** It never comes back. */
+  /** Crashes the node and deletes its disk. */
   async scrap(): Promise<void> {
     await this.crash();
     forgetMemory(this.#memory);
@@ -116,13 +116,16 @@ export class Computer {
 
   async #onFailed({ message, cause }: EraftError, clock: ProcessClock): Promise<void> {
     if (clock.ended) return;
-    // What `apply` throws has ended the run before.
+    // An exception from `apply` has already ended the run, so ERAFT_CANNOT_APPLY can only come from `restore`.
     const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
     this.#world.fail(isRestore ? 'snapshot' : 'liveness', `replica ${this.id}: ${message}`, cause);
   }
 }
 
-/** Short times and small files, so that seconds are enough for elections and a log that is cut. Half a file holds any record. */
+/**
+ * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
+ * Every record fits in half a segment.
+ */
 function small(commandBytesMax: number): ReplicaOptions {
   const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_SENT_MAX * CHUNK_BYTES + KiB;
   const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_OF_A_RECORD * frameBytes)));
@@ -131,7 +134,7 @@ function small(commandBytesMax: number): ReplicaOptions {
     kind: 'engine',
     electionTimeoutMs: 250,
     heartbeatIntervalMs: 50,
-    // The memtable is never full by itself: RocksDB would flush when its threads like.
+    // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
     storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
     limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_OF_A_RECORD },
   };

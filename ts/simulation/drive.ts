@@ -5,14 +5,16 @@ const TELL_TIME_MS = 100;
 
 export interface DriveOptions {
   isOpen(): boolean;
-  /** It does nothing meanwhile. Call `work` when that is over. */
+  /** Returns true while the disk is stalled. Call `work` when the stall ends. */
   isStalled(): boolean;
-  /** How long the next unit of work takes. */
+  /** Returns the virtual duration of the next storage step. */
   unitMs(): number;
   onProgress(): void;
 }
 
-/** Does the work of a stepped storage in virtual time. */
+/**
+ * Drives a storage engine in stepped mode, in which it has no threads of its own, by running its steps in virtual time.
+ */
 export class Drive {
   readonly #storage: Storage;
   readonly #time: VirtualTime;
@@ -26,7 +28,7 @@ export class Drive {
     this.#tellTime();
   }
 
-  /** One unit of work after the other, as long as there is any. */
+  /** Runs storage steps one after another until no work remains. */
   work(): void {
     const o = this.#o;
     if (this.#isWorking || !o.isOpen()) return;
@@ -39,7 +41,10 @@ export class Drive {
     });
   }
 
-  /** Views grow old by it; and a disk that had no space may have some. */
+  /**
+   * Periodically passes the virtual time to the storage engine, so that idle read snapshots expire and a full disk is
+   * retried.
+   */
   #tellTime(): void {
     if (!this.#o.isOpen()) return;
     this.#storage.setNow(Math.floor(this.#time.now()));

@@ -1,17 +1,37 @@
 /**
- * What has failed. Of the state machine: it `threw`, broke its `invariant`, lacks `determinism`, or its `snapshot` does not bring the state back.
- * Of eraft: `consistency` (a command was lost, doubled or out of order, an answer was old) and `liveness`.
+ * The check that a simulation failed.
+ *
+ * These indicate a bug in your state machine:
+ * - `threw`: `apply` threw, or did not return one result per command.
+ * - `invariant`: your `invariant` function threw or returned false.
+ * - `determinism`: two instances applied the same commands, but differ in a result, a query result or their state.
+ * - `snapshot`: `snapshot` or `restore` threw, or a restored instance differs from one that was never restored.
+ *
+ * These indicate a bug in eraft:
+ * - `consistency`: a command was lost, duplicated or reordered, or a linearizable query returned stale data.
+ * - `liveness`: a node failed, or the cluster did not recover after the faults ended.
  */
 export type Check = 'threw' | 'invariant' | 'determinism' | 'snapshot' | 'consistency' | 'liveness';
 
-/** What a simulation has found. */
+/**
+ * The error with which `simulate` rejects when a check fails. If your code threw, that exception is the `cause`.
+ *
+ * @example
+ * try {
+ *   await simulate(options);
+ * } catch (error) {
+ *   if (error instanceof SimulationFailure) console.error(error.check, error.seed);
+ * }
+ */
 export class SimulationFailure extends Error {
   override readonly name = 'SimulationFailure';
+  /** The check that failed. */
   readonly check: Check;
+  /** The seed of the failed run. Pass it as the `seed` option to reproduce the failure. */
   readonly seed: number;
 
   constructor(check: Check, what: string, seed: number, cause?: unknown) {
-    super(`${check}: ${what}\n  run it again with seed: ${seed}`, cause === undefined ? undefined : { cause });
+    super(`${check}: ${what}\n  to reproduce, run again with seed: ${seed}`, cause === undefined ? undefined : { cause });
     this.check = check;
     this.seed = seed;
   }

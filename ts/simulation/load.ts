@@ -10,10 +10,10 @@ import type { World } from './world.js';
 const CALLERS = 2;
 const BURST_MAX = 3;
 const THINK_MS = 30;
-/** Of one replica. */
+/** The limit per node. */
 export const COMMANDS_IN_FLIGHT_MAX = CALLERS * BURST_MAX;
 
-/** Callers in each process, who propose and ask, and check what they are told. */
+/** Simulated callers on every node, which propose commands, run queries and check the responses. */
 export class Load {
   isOver = false;
   readonly #world: World;
@@ -27,7 +27,7 @@ export class Load {
     this.#dice = new Chance(world.settings.seed, 'user');
   }
 
-  /** They end with the process. */
+  /** Starts the callers of one process. They stop when the process ends. */
   begin(engine: Engine, clock: ProcessClock): void {
     for (let i = 0; i < CALLERS; i++) this.#world.spawn(this.#call(engine, clock));
   }
@@ -48,12 +48,12 @@ export class Load {
     demandBytes(command, 'command');
     const numbered = Buffer.concat([Buffer.alloc(ID_BYTES), copyBytes(command)]);
     const bytes = numbered.length - ID_BYTES;
-    if (bytes > settings.commandBytesMax) throw new RangeError(`a command has ${bytes} bytes: raise commandBytesMax`);
+    if (bytes > settings.commandBytesMax) throw new RangeError(`a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`);
     const id = ++this.#commands;
     numbered.writeUInt32LE(id);
     try {
       const result = await engine.propose(numbered);
-      if (result !== id) this.#world.fail('consistency', `command ${id} got the result of ${result}`);
+      if (result !== id) this.#world.fail('consistency', `command ${id} received the result of command ${result}`);
       counts.acknowledged += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
@@ -66,7 +66,7 @@ export class Load {
     const least = consistency === 'stale' ? 0 : this.#referee.count;
     try {
       const seen = Number(await engine.query(question, { consistency }));
-      if (seen < least) this.#world.fail('consistency', `a question saw ${seen} commands when ${least} were applied`);
+      if (seen < least) this.#world.fail('consistency', `a linearizable query observed ${seen} commands, but ${least} were applied before it started`);
       this.#world.counts.answered += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;

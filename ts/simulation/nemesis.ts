@@ -5,11 +5,11 @@ import { type Computer, type Origin, TIMEOUT_MS } from './computer.js';
 import type { Fault } from './options.js';
 import type { World } from './world.js';
 
-/** Between two faults, and of one; on average. */
+/** The mean time between the starts of two faults. */
 const CALM_MS = 700;
 const FAULT_MS = 600;
 
-/** Brings faults about, several at once. Each ends by itself. */
+/** Injects random faults, which may overlap. Each fault heals itself after a random time. */
 export class Nemesis {
   readonly counts: Partial<Record<Fault, number>> = {};
   readonly #world: World;
@@ -17,14 +17,14 @@ export class Nemesis {
   readonly #add: (origin: Origin) => Computer;
   #isReplacing = false;
 
-  /** @param add - makes another one of `computers` */
+  /** @param addNode - Creates a node and adds it to `nodes`. */
   constructor(world: World, computers: Set<Computer>, add: (origin: Origin) => Computer) {
     this.#world = world;
     this.#computers = computers;
     this.#add = add;
   }
 
-  /** Begins faults until this time. Resolves when all have ended. */
+  /** Starts faults until the virtual time `until`. Resolves when all of them have healed. */
   async rage(until: number): Promise<void> {
     const { chance, time, settings, trace } = this.#world;
     const faults: Promise<void>[] = [];
@@ -46,13 +46,18 @@ export class Nemesis {
     await Promise.all(faults);
   }
 
-  /** Asks again and again until it is done. @param among - default: anybody */
+  /**
+   * Retries `operation` on randomly chosen nodes until it succeeds.
+   *
+   * @param candidates - The nodes to choose from. Default: all nodes.
+   */
   async insist<T>(ask: (engine: Engine) => Promise<T>, among?: readonly Computer[]): Promise<T> {
     const world = this.#world;
     for (;;) {
       const engine = world.chance.pick(among ?? [...this.#computers]).process?.engine;
       const asked = engine && ask(engine).then((value) => ({ value }), tolerate);
-      const answer = await Promise.race([asked, world.sleep(2 * TIMEOUT_MS)]); // its process may end
+      // The attempt never settles if its process crashes, so race it against a timeout.
+      const answer = await Promise.race([asked, world.sleep(2 * TIMEOUT_MS)]);
       if (answer) return answer.value;
       await world.sleep(50);
     }
@@ -106,7 +111,7 @@ export class Nemesis {
       });
       await newcomer.start();
       await this.insist(({ rows }) => rows.cluster.replace(victim.id, newcomer.id));
-      while (victim.process === null) await this.#aWhile(); // it is being started
+      while (victim.process === null) await this.#aWhile(); // wait for a pending restart
       this.#computers.delete(victim);
       await victim.scrap();
       this.#isReplacing = false;

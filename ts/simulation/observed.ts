@@ -3,10 +3,15 @@ import { type StateMachine, snapshotOf } from '../engine/state-machine.js';
 import type { Referee, Subject } from './referee.js';
 import type { World } from './world.js';
 
-/** So long a snapshot takes at most, to be written or read: commands and faults come in between. */
+/**
+ * The longest delay that is added to writing or restoring a snapshot, so that commands and faults interleave with it.
+ */
 const SLOW_MS = 40;
 
-/** The user's machine as a replica gets it: under the eyes of the referee. Results are the numbers of the commands. */
+/**
+ * Wraps the application's state machine so that the oracle checks every call. `apply` returns the commands' ids instead
+ * of their results.
+ */
 export class Observed implements StateMachine {
   readonly subject: Subject;
   readonly concurrentSnapshot: boolean;
@@ -24,7 +29,7 @@ export class Observed implements StateMachine {
     return this.#referee.apply(this.subject, commands);
   }
 
-  /** Returns how many commands the answer has seen. */
+  /** Returns the number of commands that the queried state includes. */
   query(question: unknown): number {
     this.#referee.ask(this.subject, question);
     return this.subject.count;
@@ -55,7 +60,7 @@ export class Observed implements StateMachine {
     await this.#dawdle();
     try {
       for await (const piece of pieces) {
-        demandBytes(piece, 'a piece of a snapshot');
+        demandBytes(piece, 'a snapshot piece');
         yield piece;
       }
     } catch (cause) {

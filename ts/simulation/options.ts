@@ -7,65 +7,106 @@ import { COMMAND_BYTES_MAX } from '../engine/batch.js';
 import type { StateMachine } from '../engine/state-machine.js';
 import type { Chance } from './chance.js';
 
-/** docs/engine.md tells what each one does. */
+/**
+ * All faults that a simulation can inject.
+ *
+ * - `crash`: one node loses power. Writes that were not synced are lost or torn.
+ * - `blackout`: all nodes lose power at once.
+ * - `partition`: one node is cut off from some or all peers, in one or both directions.
+ * - `pause`: one process is suspended.
+ * - `loss`: messages are dropped, duplicated and reordered.
+ * - `stall`: one node's disk hangs.
+ * - `lead`: leadership is transferred.
+ * - `replace`: a new node replaces an existing one.
+ */
 export const FAULTS = ['crash', 'blackout', 'partition', 'pause', 'loss', 'stall', 'lead', 'replace'] as const;
+/** The name of one of the {@link FAULTS}. */
 export type Fault = (typeof FAULTS)[number];
 
-/** Chance that follows from the seed. */
+/**
+ * A random generator that is derived from the simulation's seed. Use it instead of `Math.random()`, so that runs are
+ * reproducible.
+ */
 export type Dice = Pick<Chance, 'next' | 'below' | 'between' | 'chance' | 'pick'>;
 
+/**
+ * Options for `simulate`. The functions must be deterministic and must not wait for real time.
+ *
+ * @typeParam M - Your state machine's type.
+ */
 export interface SimulationOptions<M extends StateMachine = StateMachine> {
-  /** Makes a new one, in its first state. */
+  /** Returns a new instance of your state machine in its initial state. */
   stateMachine(): M;
-  /** Makes the next command that somebody proposes. */
+  /** Returns the next command to propose, of at most `commandBytesMax` bytes. */
   command(dice: Dice): Bytes;
-  /** Makes the next question. Default: none are asked. */
+  /**
+   * Returns the next query to run. An exception from the state machine's `query` is compared like a result. Default: no
+   * queries are run.
+   */
   question?(dice: Dice): Parameters<M['query']>[0];
-  /** Throws, or returns false, if the state is wrong. Called after every batch and every restore. */
+  /**
+   * Checks the state after every batch and every restore. It must be synchronous, and must throw or return false if the
+   * state is invalid.
+   */
   invariant?(machine: M): unknown;
-  /** What has to be equal on all replicas, compared after every batch. Default: the bytes of their snapshots, compared in the end. */
+  /**
+   * Returns the data that must be equal on all replicas, which is compared after every batch. Return plain data,
+   * because `#private` fields are not compared. Default: only the snapshot bytes are compared, at the end of the run.
+   */
   state?(machine: M): unknown;
-  /** 0 to 2^32 - 1. The same seed gives the same run. Default: a random one. */
+  /** An integer from 0 to 2^32 - 1. The same seed produces the same run. Default: a random seed. */
   readonly seed?: number | undefined;
-  /** 1 to 7. Default 3. */
+  /** The number of replicas, from 1 to 7. Default: 3. */
   readonly replicas?: number | undefined;
-  /** Virtual time with load and faults. Default 10,000. */
+  /** How long the workload and faults run, in milliseconds of virtual time. Default: 10,000. */
   readonly durationMs?: number | undefined;
-  /** Default: all. */
+  /** The faults to inject. Default: all {@link FAULTS}. */
   readonly faults?: readonly Fault[] | undefined;
-  /** No command is longer. The files of the log are made as small as that allows, so that it is cut often. Default 1,024. */
+  /**
+   * The maximum size of a command in bytes, up to 1,048,552. Log segments are made as small as this allows, so that the
+   * log is compacted often. Default: 1,024.
+   */
   readonly commandBytesMax?: number | undefined;
-  /** Is told what happens, line by line. */
+  /** Receives one line for each fault, node start and restore, prefixed with the virtual time. */
   log?(line: string): void;
 }
 
-/** What a run has done. */
+/** The statistics of a successful simulation. */
 export interface SimulationReport {
+  /** The seed of the run. */
   readonly seed: number;
-  /** Equal for runs in which the same happened. */
+  /** A hash of the run's events. Identical runs have the same hash. */
   readonly trace: string;
-  /** Commands that were applied, and those of them whose caller got the result. */
+  /** The number of commands that were applied. */
   readonly applied: number;
+  /** The number of commands whose caller received the result. */
   readonly acknowledged: number;
+  /** The number of queries that returned a result. */
   readonly answered: number;
-  /** Calls of `snapshot` and `restore` by replicas. */
+  /** The number of calls of `snapshot` by replicas. */
   readonly snapshots: number;
+  /** The number of calls of `restore` by replicas. */
   readonly restores: number;
-  /** How often a replica got all data from another one, as the log was cut. */
+  /** The number of Raft snapshots that replicas installed because the log entries that they needed were compacted. */
   readonly transfers: number;
+  /** How often each fault was injected. */
   readonly faults: Readonly<Partial<Record<Fault, number>>>;
 }
 
 type Defaulted = 'seed' | 'replicas' | 'durationMs' | 'faults' | 'commandBytesMax';
 export type Settings = SimulationOptions & { readonly [N in Defaulted]: NonNullable<SimulationOptions[N]> };
 
-/** In front of each command stands its number. */
+/** The size of the id that the simulator prepends to each command. */
 export const ID_BYTES = 4;
 
-/** @throws TypeError, RangeError, EraftError ERAFT_CONFIG */
+/**
+ * Validates the options and applies the defaults.
+ *
+ * @throws TypeError, RangeError or ERAFT_CONFIG
+ */
 export function settingsOf(o: SimulationOptions): Settings {
   if (typeof o?.stateMachine !== 'function' || typeof o.command !== 'function')
-    throw new TypeError('simulate needs two functions: { stateMachine: () => new Yours(), command: (dice) => bytes }');
+    throw new TypeError('simulate requires two functions: { stateMachine: () => new MyMachine(), command: (random) => bytes }');
   const { seed = randomInt(UINT32_MAX), replicas = 3, durationMs = 10_000, faults = FAULTS, commandBytesMax = KiB } = o;
   const values = { seed, replicas, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'question', 'invariant', 'state', 'log', ...Object.keys(values)];
@@ -75,6 +116,6 @@ export function settingsOf(o: SimulationOptions): Settings {
   demandInteger(durationMs, 'durationMs', 1);
   demandInteger(commandBytesMax, 'commandBytesMax', 1, COMMAND_BYTES_MAX - ID_BYTES);
   const other = faults.find((fault) => !FAULTS.includes(fault));
-  if (other !== undefined) throw new RangeError(`there is no fault '${other}'; there are ${FAULTS.join(', ')}`);
+  if (other !== undefined) throw new RangeError(`unknown fault '${other}'; the valid faults are ${FAULTS.join(', ')}`);
   return { ...o, ...values };
 }

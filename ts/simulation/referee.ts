@@ -6,29 +6,29 @@ import { ID_BYTES } from './options.js';
 import { abridged, digestOf, shown } from './shown.js';
 import type { World } from './world.js';
 
-/** A machine of the user, and what it has been through. */
+/** An instance of the application's state machine, with the history that the oracle tracks for it. */
 export interface Subject {
   readonly name: string;
   readonly machine: StateMachine;
-  /** Commands in its state. */
+  /** The number of commands that its state includes. */
   count: number;
   isRestored: boolean;
 }
 
-/** What came of one batch. */
+/** The command ids and formatted results of one batch on the reference machine. */
 interface Step {
   readonly ids: string;
   readonly results: readonly string[];
 }
 
 /**
- * Knows what is right: it has a machine of its own, which gets each batch when the first replica does, and never a snapshot.
- * Every replica has to do as that one did.
+ * Checks every replica against a reference instance of the state machine. The reference applies each batch when the
+ * first replica does, and is never restored from a snapshot.
  */
 export class Referee {
   readonly #world: World;
   readonly #model: Subject;
-  /** Both by the count of commands before. */
+  /** This map and `#states` are keyed by the number of commands applied so far. */
   readonly #steps = new Map<number, Step>();
   readonly #states = new Map<number, string>();
   readonly #fates = new Map<number, 'applied' | 'refused'>();
@@ -38,7 +38,7 @@ export class Referee {
     this.#model = this.subject('a machine');
   }
 
-  /** Commands that any replica has applied. */
+  /** The number of commands that the most advanced replica has applied. */
   get count(): number {
     return this.#model.count;
   }
@@ -46,18 +46,23 @@ export class Referee {
   subject(name: string): Subject {
     const machine = this.#world.settings.stateMachine();
     demandStateMachine(machine);
-    if (machine === this.#model?.machine) throw new TypeError('stateMachine must make a new one at each call');
+    if (machine === this.#model?.machine) throw new TypeError('stateMachine must return a new instance on every call');
     return { name, machine, count: 0, isRestored: false };
   }
 
-  /** A command is applied once, or its caller is told that it never is. */
+  /**
+   * Records that a command was applied, or was reported as not applied. A second outcome for the same command fails the
+   * run.
+   */
   decide(id: number, fate: 'applied' | 'refused'): void {
     const before = this.#fates.get(id);
     if (before !== undefined) this.#world.fail('consistency', `command ${id} was ${before}, and then ${fate}`);
     this.#fates.set(id, fate);
   }
 
-  /** Gives the subject a batch of numbered commands. Returns their numbers. */
+  /**
+   * Applies a batch of id-prefixed commands to `subject`, and compares the results with the reference. Returns the ids.
+   */
   apply(subject: Subject, batch: readonly Uint8Array[]): number[] {
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
     const commands = batch.map((command) => command.subarray(ID_BYTES));
@@ -68,7 +73,7 @@ export class Referee {
     }
     const step = this.#steps.get(subject.count);
     if (step?.ids !== ids.join())
-      this.#world.fail('consistency', `${subject.name} gets the commands ${ids} where others got ${step?.ids}`);
+      this.#world.fail('consistency', `${subject.name} received commands ${ids}, but other replicas received ${step?.ids}`);
     for (const [i, result] of this.#step(subject, commands).entries()) {
       if (result !== step.results[i])
         this.#differs(subject, `result for ${textOf(commands[i])}`, result, step.results[i]);
@@ -77,7 +82,7 @@ export class Referee {
     return ids;
   }
 
-  /** Holds the state against the invariant, and against that of the others after as many commands. */
+  /** Checks the invariant, and compares the state with the reference's state after the same number of commands. */
   examine(subject: Subject): void {
     const { invariant, state } = this.#world.settings;
     const { name, machine, count } = subject;
@@ -86,10 +91,10 @@ export class Referee {
       if (verdict === false) throw new Error('it returned false');
       if (verdict instanceof Promise) {
         verdict.catch(() => undefined);
-        throw new Error('it returned a promise, and must answer at once');
+        throw new Error('it returned a promise, but must be synchronous');
       }
     } catch (cause) {
-      const what = `${name} breaks the invariant after ${count} commands: ${messageOf(cause)}`;
+      const what = `${name} violates the invariant after ${count} commands: ${messageOf(cause)}`;
       this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', what, cause);
     }
     if (state === undefined) return;
@@ -103,7 +108,7 @@ export class Referee {
     const found = answerOf(subject, question);
     if (subject.count !== this.count) return;
     const expected = answerOf(this.#model, question);
-    if (found !== expected) this.#differs(subject, `answer to ${shown(question)}`, found, expected);
+    if (found !== expected) this.#differs(subject, `result for query ${shown(question)}`, found, expected);
   }
 
   async restore(subject: Subject, pieces: AsyncIterable<Uint8Array>): Promise<void> {
@@ -111,11 +116,11 @@ export class Referee {
     await subject.machine.restore(pieces);
   }
 
-  /** In the end all have the same state, and a snapshot brings its own state back, whatever was there. */
+  /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
   async conclude(subjects: readonly Subject[]): Promise<void> {
     for (const subject of subjects) {
       if (subject.count !== this.count)
-        this.#world.fail('consistency', `${subject.name} ends with ${subject.count} of ${this.count} commands`);
+        this.#world.fail('consistency', `${subject.name} applied only ${subject.count} of ${this.count} commands`);
       await this.#compare(subject, this.#model);
     }
     const spare = this.subject('a machine');
@@ -174,15 +179,17 @@ export class Referee {
 
   #differs({ name, count, isRestored }: Subject, what: string, found: string, expected = ''): never {
     const hint = isRestored
-      ? 'It was restored from a snapshot. Does snapshot write everything, and does restore forget what was there?'
-      : 'Does apply use a clock, chance or anything outside its state? Does query or snapshot change the state?';
+      ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
+      : 'Does apply use a clock, randomness or anything outside its state? Does query or snapshot modify the state?';
     const both = `  found:    ${abridged(found)}\n  expected: ${abridged(expected)}`;
-    const text = `after ${count} commands ${name} has another ${what}\n${both}\n  ${hint}`;
+    const text = `after ${count} commands, ${name} has a different ${what}\n${both}\n  ${hint}`;
     this.#world.fail(isRestored ? 'snapshot' : 'determinism', text);
   }
 }
 
-/** A question may be refused by throwing. */
+/**
+ * Runs a query and formats its result. An exception counts as a result, because `query` may throw to reject a query.
+ */
 function answerOf({ machine }: Subject, question: unknown): string {
   try {
     return shown(machine.query(question));
@@ -199,7 +206,10 @@ async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Arr
   yield* pieces;
 }
 
-/** A copy in the middle of other bytes, as real commands are: who forgets `byteOffset` reads something else on each replica. */
+/**
+ * Returns a copy of `command` in the middle of a larger buffer, as in production. The padding differs per replica, so a
+ * state machine that ignores `byteOffset` diverges and is detected.
+ */
 function amid(name: string, command: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));
   bytes.set(command, 7);

@@ -1,4 +1,4 @@
-// Values of the user as text: to keep them as they were, to compare them, and to tell them.
+// Formats application values as text, so that they can be recorded, compared and printed in failure messages.
 import { createHash } from 'node:crypto';
 import { inspect } from 'node:util';
 import type { Bytes } from '../base/bytes.js';
@@ -6,14 +6,17 @@ import type { Bytes } from '../base/bytes.js';
 const LETTERS_MAX = 1_000;
 const WHOLE = { depth: null, maxArrayLength: null, maxStringLength: null, breakLength: Number.POSITIVE_INFINITY };
 
-/** The order within objects, maps and sets does not count, nor whether bytes are a Buffer. */
+/**
+ * Returns a canonical text for `value`. It ignores the order of object keys, map entries and set elements, and treats a
+ * Buffer as a Uint8Array.
+ */
 export function shown(value: unknown): string {
-  if (value instanceof Error) return String(value); // without its stack, which differs
+  if (value instanceof Error) return String(value); // omit the stack, which differs between replicas
   const text = inspect(value, { ...WHOLE, sorted: true, compact: true, customInspect: false });
   return text.replaceAll(/Buffer(\(\d+\)) \[Uint8Array\]/g, 'Uint8Array$1');
 }
 
-/** Short, and still different for different texts. */
+/** Truncates a long text and appends its hash, so that different texts remain different. */
 export function abridged(text: string): string {
   return text.length <= LETTERS_MAX ? text : `${text.slice(0, LETTERS_MAX / 2)}… (${digestOf(text)})`;
 }

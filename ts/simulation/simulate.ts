@@ -1,9 +1,9 @@
-// ts/simulation: whole clusters in one process and in virtual time.
+// The entry point of ts/simulation, which tests an application's state machine in a cluster that runs in one process
+// and in virtual time.
 //
-// In:   a state machine of the user, commands for it, a seed. Out: a report, or the first thing that was wrong.
-// How:  computer.ts runs the engine that ships on a disk in memory, load.ts calls it, nemesis.ts disturbs it, referee.ts judges.
-// Not:  the simulator of eraft itself (test/simulation), which shares time, chance, weather, drives and traces with this one.
-// May import: ts/engine and below.
+// computer.ts runs the production code on an in-memory disk, load.ts generates calls, nemesis.ts injects faults, and
+// referee.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
+// time, PRNG, network faults, storage driver and trace. This module may import ts/engine and the layers below it.
 import type { StateMachine } from '../engine/state-machine.js';
 import { Computer, type Origin, TIMEOUT_MS } from './computer.js';
 import { Load } from './load.js';
@@ -12,13 +12,28 @@ import { type SimulationOptions, type SimulationReport, settingsOf } from './opt
 import { Referee } from './referee.js';
 import { World } from './world.js';
 
-/** Virtual time for a cluster to form, and to get well after the last fault. */
+/** The virtual time that is allowed for the cluster to form and to recover after the last fault. */
 const HEALING_MS = 120_000;
 
 /**
- * Runs a cluster of your state machine under load and faults, lets it heal, and checks it all the while. Touches neither disk nor network.
+ * Tests your state machine in a simulated cluster. It runs a random workload under faults, lets the cluster recover,
+ * and checks results, state and snapshots throughout. It runs in virtual time and uses no real disk or network. The
+ * same seed produces the same run.
  *
- * @throws SimulationFailure (rejects) with the check that failed, and the seed
+ * @param options - Functions that create your state machine and its commands, with optional checks and settings.
+ * @returns The statistics of the run, if all checks passed.
+ * @throws {@link SimulationFailure} with the failed check and the seed that reproduces it.
+ * @throws TypeError, RangeError or an `EraftError` with the code `ERAFT_CONFIG` if the options are invalid.
+ * @example
+ * for (let seed = 1; seed <= 20; seed++) {
+ *   await simulate({
+ *     seed,
+ *     stateMachine: () => new Counter(),
+ *     command: (random) => String(random.below(100)),
+ *     query: () => 'sum',
+ *     invariant: (counter) => counter.sum >= 0,
+ *   });
+ * }
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
   const world: World = new World(settingsOf(options));
@@ -43,7 +58,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     await catchUp();
     await nemesis.rage(world.time.now() + durationMs);
     load.isOver = true;
-    // Commands whose callers have given up may still arrive.
+    // Commands whose callers have timed out may still be applied, so wait until the count is stable.
     for (let count = -1; count !== referee.count; ) {
       count = referee.count;
       await world.sleep(TIMEOUT_MS);
@@ -52,7 +67,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     await world.outside(() => referee.conclude([...computers].flatMap(({ process }) => process?.subject ?? [])));
   }
 
-  const late = (): never => world.fail('liveness', 'the cluster does not serve again, although the faults are over');
+  const late = (): never => world.fail('liveness', 'the cluster did not recover after the faults ended');
   world.spawn(world.sleep(durationMs + HEALING_MS).then(late));
   try {
     await world.run(story());

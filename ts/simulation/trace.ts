@@ -1,8 +1,8 @@
 import { crc32 } from 'node:zlib';
 
-/** All that happens in a run, as a number that tells two runs apart, and as lines for whoever wants to read them. */
+/** Records the events of a run, as a hash that distinguishes runs and optionally as log lines. */
 export class Trace {
-  /** Takes a line that somebody may read; null: nobody does, and nobody should make one. */
+  /** Receives log lines. Null if logging is disabled, in which case callers should not format any. */
   readonly write: ((line: string) => void) | null;
   readonly #now: () => number;
   #one = 0;
@@ -14,19 +14,20 @@ export class Trace {
     this.write = write;
   }
 
-  /** Bytes that arrived somewhere. */
+  /** Adds a delivered frame to the hash. */
   bytes(from: number, to: number, bytes: Uint8Array): void {
     this.#one = crc32(bytes, this.#one);
     this.#mix(Math.imul(from, 31) ^ Math.imul(to, 1_000_003) ^ this.#one);
   }
 
+  /** Adds an event to the hash and logs it. */
   note(text: string): void {
     this.#one = crc32(text, this.#one);
     this.#mix(this.#one);
     if (this.write !== null) this.line(text);
   }
 
-  /** For reading alone: no part of the hash. */
+  /** Logs a line without changing the hash. */
   line(text: string): void {
     this.write?.(`${this.#now().toFixed(3).padStart(11)} ${text}`);
   }

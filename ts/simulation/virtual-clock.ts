@@ -3,22 +3,25 @@ import type { Clock, Timer } from '../base/clock.js';
 interface Event extends Timer {
   readonly at: number;
   readonly order: number;
-  run: (() => void) | null; // null: cancelled
+  run: (() => void) | null; // null if cancelled
 }
 
-/** Time that passes only when somebody runs it. Everything due happens in the order of its time, then of its asking. */
+/**
+ * A discrete-event scheduler whose time advances only when the caller steps it. Events run in order of due time, and
+ * then in the order in which they were scheduled.
+ */
 export class VirtualTime {
-  /** What has happened so far; what was cancelled is not counted. */
+  /** The number of events that have run. Cancelled events are not counted. */
   events = 0;
   #now = 0;
   #order = 0;
-  #events: Event[] = []; // a heap, earliest first
+  #events: Event[] = []; // a binary min-heap
 
   now(): number {
     return this.#now;
   }
 
-  /** When the next thing is due, at the earliest. */
+  /** The due time of the earliest event, which may be a cancelled one. Infinity if there is none. */
   get next(): number {
     return this.#events[0]?.at ?? Number.POSITIVE_INFINITY;
   }
@@ -45,7 +48,7 @@ export class VirtualTime {
     return event;
   }
 
-  /** Runs what is due next, and lets time pass to it. */
+  /** Advances time to the earliest event and runs it. Returns false if there is none. */
   step(): boolean {
     const event = this.#pop();
     if (event === undefined) return false;
@@ -88,21 +91,21 @@ function before(a: Event, b: Event): boolean {
   return a.at < b.at || (a.at === b.at && a.order < b.order);
 }
 
-/** The order in which an event loop runs what is due after it stood still: libuv's. */
+/** The order in which libuv's event loop runs pending callbacks after a pause. */
 const PHASES = ['timer', 'poll', 'endOfTurn'] as const;
 type Phase = (typeof PHASES)[number];
 
-/** The clock of one process, which can stand still or end while time goes on, go fast or slow, and jump ahead. */
+/** The clock of one simulated process. It can drift, jump ahead, pause or end, independently of virtual time. */
 export class ProcessClock implements Clock {
-  /** Called before anything of this process happens. */
+  /** Called before every callback of this process. */
   onRun: (() => void) | null = null;
   readonly #time: VirtualTime;
   readonly #rate: number;
   #ahead = 0;
-  #held: Record<Phase, (() => void)[]> | null = null; // while paused
+  #held: Record<Phase, (() => void)[]> | null = null; // non-null while paused
   #ended = false;
 
-  /** @param rate - its seconds in one of time's */
+  /** @param rate - The clock's speed relative to virtual time. */
   constructor(time: VirtualTime, rate = 1) {
     this.#time = time;
     this.#rate = rate;
@@ -121,7 +124,7 @@ export class ProcessClock implements Clock {
   }
 
   after(ms: number, run: () => void): Timer {
-    let cancelled = false; // it may be cancelled while it is held
+    let cancelled = false; // needed because a timer can be cancelled after a pause has deferred it
     const event = this.#time.at(this.#time.now() + ms / this.#rate, () =>
       this.#run('timer', () => {
         if (!cancelled) run();
@@ -139,17 +142,20 @@ export class ProcessClock implements Clock {
     this.#time.at(this.#time.now(), () => this.#run('endOfTurn', run));
   }
 
-  /** Something has come from outside: handled now, or when the process goes on. */
+  /** Runs an I/O callback now, or on resume if the process is paused. */
   poll(run: () => void): void {
     this.#run('poll', run);
   }
 
-  /** Timers that are set stay where they are: they come late, as after a suspended machine. */
+  /**
+   * Moves the clock forward. Existing timers keep their virtual due time, so they fire late by this clock, as after a
+   * machine suspend.
+   */
   jump(ms: number): void {
     this.#ahead += ms;
   }
 
-  /** What is due from now on waits. */
+  /** Defers all callbacks until `resume`. */
   pause(): void {
     this.#held ??= { timer: [], poll: [], endOfTurn: [] };
   }
@@ -161,7 +167,7 @@ export class ProcessClock implements Clock {
     for (const phase of PHASES) for (const run of held[phase]) this.#run(phase, run);
   }
 
-  /** The process is gone: nothing of it happens any more. */
+  /** Ends the process. None of its callbacks runs afterwards. */
   end(): void {
     this.#ended = true;
     this.#held = null;

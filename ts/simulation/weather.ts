@@ -1,4 +1,4 @@
-// What becomes of the frames between replicas: delays, losses, copies, another order, and ways that are clogged.
+// The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged links.
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
 import { type Fate, isRaftFrame } from '../transport/memory-network.js';
 import type { Chance } from './chance.js';
@@ -9,26 +9,27 @@ const LOST: Fate = { delays: [], inOrder: true };
 export interface Damage {
   readonly byte: number;
   readonly bit: number;
-  /** It is noticed only by who looks at the records or chunks of this frame. */
+  /** True if the frame checksum does not cover the bit, so that only the checksum of its record or chunk detects it. */
   readonly ownChecksum: boolean;
 }
 
-/** Delays of all frames, and the chances that one of Raft is lost, copied or overtaken. */
+/** The delay of all frames, and the probabilities that a Raft frame is lost, duplicated or reordered. */
 export type Climate = Readonly<Record<'latencyMs' | 'jitterMs' | 'loss' | 'duplication' | 'reordering', number>>;
 
 export class Weather {
-  /** False: nothing is lost, copied or out of order any more. */
+  /** Whether Raft frames may be lost, duplicated or reordered. */
   bad = true;
   readonly #options: Climate;
   readonly #chance: Chance;
-  readonly #clogged = new Map<string, number>(); // way to ms
-  readonly #flips = new Map<string, number>(); // way to frames
+  readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
+  readonly #flips = new Map<string, number>(); // the number of frames still to corrupt, by link
 
   constructor(options: Climate, chance: Chance) {
     this.#options = options;
     this.#chance = chance;
   }
 
+  /** Adds `ms` of delay to every frame on the link from `from` to `to`. */
   clog(from: number, to: number, ms: number): void {
     this.#clogged.set(`${from}>${to}`, ms);
   }
@@ -37,12 +38,12 @@ export class Weather {
     this.#clogged.delete(`${from}>${to}`);
   }
 
-  /** One bit changes in each of the next `frames` that arrive on this way. */
+  /** Flips one bit in each of the next `frames` frames on this link. */
   flip(from: number, to: number, frames: number): void {
     this.#flips.set(`${from}>${to}`, frames);
   }
 
-  /** Which bit of this frame changes on its way; null: none does. */
+  /** Returns the bit to flip in this frame, or null if the frame arrives intact. */
   damage(from: number, to: number, frame: Uint8Array): Damage | null {
     if (this.#flips.size === 0) return null;
     const way = `${from}>${to}`;
@@ -52,7 +53,8 @@ export class Weather {
     const c = this.#chance;
     const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
     const parts = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
-    const part = c.below(headEnd < frame.length ? 3 : 2); // a tail may be much longer than the rest
+    // Choose among prefix, head and tail first, because a long tail would otherwise receive almost all flips.
+    const part = c.below(headEnd < frame.length ? 3 : 2);
     const byte = Math.floor(c.between(parts[part] ?? 0, parts[part + 1] ?? 0));
     return { byte, bit: 1 << c.below(8), ownChecksum: byte >= headEnd && hasOwnChecksum(frame) };
   }
@@ -63,6 +65,7 @@ export class Weather {
     this.#clogged.clear();
   }
 
+  /** Decides when each copy of a frame is delivered. No copies means that the frame is lost. */
   fate(from: number, to: number, frame: Uint8Array): Fate {
     const { latencyMs, jitterMs, loss, duplication, reordering } = this.#options;
     const c = this.#chance;

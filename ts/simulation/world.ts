@@ -10,7 +10,10 @@ import { Weather } from './weather.js';
 
 const CLIMATE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 
-/** Time, chance and the network of one run. Promises settle between two events, so code that awaits runs in virtual time. */
+/**
+ * The virtual time, PRNG and network of one run. Pending promise callbacks run between any two events, so async code
+ * runs in virtual time.
+ */
 export class World {
   readonly settings: Settings;
   readonly time = new VirtualTime();
@@ -38,25 +41,29 @@ export class World {
     return new Promise((resolve) => this.time.at(this.time.now() + ms, resolve));
   }
 
-  /** For what takes real time: it is done alone, while virtual time stands still. */
+  /** Runs a task that needs real time. Such tasks run one at a time, while virtual time is stopped. */
   outside<T>(chore: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => this.#chores.push(() => chore().then(resolve, reject)));
   }
 
-  /** Nobody awaits it. If it rejects, the run ends with that. */
+  /** Runs `work` in the background. If it rejects, the run fails with that error. */
   spawn(work: Promise<unknown>): void {
     work.catch((error: unknown) => {
       this.#failure ??= { error };
     });
   }
 
-  /** Ends the run, whoever catches what this throws. */
+  /** Fails the run and throws. The run fails even if the exception is caught. */
   fail(check: Check, what: string, cause?: unknown): never {
     this.#failure ??= { error: new SimulationFailure(check, what, this.settings.seed, cause) };
     throw this.#failure.error;
   }
 
-  /** Lets time pass until `story` is over. @throws the first failure */
+  /**
+   * Advances virtual time until `scenario` resolves.
+   *
+   * @throws The first failure of the run.
+   */
   async run(story: Promise<void>): Promise<void> {
     let isOver = false;
     this.spawn(
@@ -72,7 +79,7 @@ export class World {
     }
   }
 
-  /** Resolves when nothing more can happen unless time passes. */
+  /** Resolves when no further work can run without advancing virtual time. */
   async settle(): Promise<void> {
     do {
       await this.#chores.shift()?.();
