@@ -1,27 +1,28 @@
-// Do nodes reach each other, and do clients reach them where they are told to?
+// Checks that the nodes can reach each other, and that they are reachable at the addresses they advertise to clients.
 import { counted, named } from '../base/words.js';
 import { type Check, type Finding, idsOf, type Patient } from './finding.js';
 
 export const LOCAL = /^(localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0):/;
-const ADVERTISE = 'Start each node with `--advertise HOST:PORT`: an address of its own that clients can reach.';
+const ADVERTISE = 'Start each node with `--advertise HOST:PORT`, using a unique address that clients can reach.';
 
 export const addresses: Check = function* (patient) {
   const { present, probes } = patient;
-  if (present.length === 0 && probes.some(({ isOfTls }) => isOfTls)) return undefined; // certificates.ts tells
+  if (present.length === 0 && probes.some(({ isOfTls }) => isOfTls)) return undefined; // reported by certificates.ts
   if (present.length === 0) {
     yield {
       code: 'no-answer',
       severity: 'critical',
-      what: 'no node answers',
+      what: 'no node responds',
       why: `${probes.map(({ address, failure }) => `${address}: ${failure}`).join('; ')}.`,
       remedy:
-        'Start the nodes. If they run, check `--endpoints` (the port for clients, 2460 by default), `--tls-ca` and the firewall.',
+        'Start the nodes. If they are running, check `--endpoints` (the client port, 2460 by default), `--tls-ca` and the firewall.',
     };
-    return 'none answers';
+    return 'no node responds';
   }
   yield* ofEndpoints(patient);
   yield* ofAdvertised(patient);
-  const ids = idsOf(present.filter(({ role }) => role !== 'unknown')); // groups.ts tells of a folder that nobody knows
+  // Nodes with an identity mismatch are reported by groups.ts.
+  const ids = idsOf(present.filter(({ role }) => role !== 'unknown'));
   const links = present
     .filter(({ id }) => ids.includes(id))
     .flatMap(({ id: from, peers = [] }) =>
@@ -33,13 +34,13 @@ export const addresses: Check = function* (patient) {
     yield {
       code: 'link-broken',
       severity: 'warning',
-      what: `node ${to} runs, but ${named(
+      what: `node ${to} is running, but ${named(
         'node',
         cut.map(({ from }) => from),
       )} cannot reach it`,
       why: `${cut[0]?.refused ?? cut[0]?.unreachable ?? 'there is no connection'}.`,
       remedy: cut[0]?.refused
-        ? 'The network works, but one node refuses the other. Correct what is named above: its certificate, folder or version.'
+        ? 'The network works, but one node rejects the other. Correct the certificate, data directory or version, as the reason above indicates.'
         : `Check the address ${cut[0]?.address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
     };
   }
@@ -56,17 +57,17 @@ function* ofEndpoints({ status, probes }: Patient): Generator<Finding> {
         code: 'other-cluster',
         severity: 'critical',
         what: `${address} belongs to another cluster`,
-        why: `it is in ${found.clusterId}, not in ${status.clusterId}. Clients that go there see other data.`,
+        why: `it is in cluster ${found.clusterId}, not ${status.clusterId}. Clients that connect to it see different data.`,
         remedy:
-          'Correct `--endpoints`. If that node should be a member, save its data, and start it with an empty folder and `--join`.',
+          'Correct `--endpoints`. If that node should be a member, back up its data, then start it with an empty data directory and `--join`.',
       };
     } else if (failure !== undefined && !status.replicas.some((node) => node.address === address)) {
       yield {
         code: 'endpoint-silent',
         severity: 'note',
-        what: `${address} does not answer`,
-        why: `${failure}. No node names this address as its own.`,
-        remedy: 'If no node should be there, take it out of `--endpoints`.',
+        what: `${address} does not respond`,
+        why: `${failure}. No node of the cluster advertises this address.`,
+        remedy: 'If no node should be at this address, remove it from `--endpoints`.',
       };
     }
   }
@@ -84,16 +85,16 @@ function* ofAdvertised({ present, probes }: Patient): Generator<Finding> {
       yield {
         code: 'address-local',
         severity: 'note',
-        what: `node ${id} sends clients to ${address}`,
-        why: 'that works for clients on its own machine alone.',
-        remedy: `If you have others, change \`--listen\`. ${ADVERTISE}`,
+        what: `node ${id} advertises the local address ${address} to clients`,
+        why: 'only clients on the same machine can connect to it.',
+        remedy: `If you have clients on other machines, change \`--listen\`. ${ADVERTISE}`,
       };
     } else if (probe?.failure !== undefined || other !== id) {
       yield {
         code: 'address-wrong',
         severity: 'warning',
-        what: `node ${id} runs, but is not reached at ${address}`,
-        why: `${probe?.failure ?? `that is the address of node ${other}`}. Clients are sent there when node ${id} leads.`,
+        what: `node ${id} is running, but is not reachable at its advertised address ${address}`,
+        why: `${probe?.failure ?? `that is the address of node ${other}`}. Clients are redirected to this address when node ${id} is the leader.`,
         remedy: `Check the firewall. ${ADVERTISE}`,
       };
     }

@@ -1,10 +1,10 @@
-// Will the certificates last, and is everything encrypted that was meant to be?
+// Checks certificate expiry, and whether TLS is fully enabled.
 import { counted, duration, named } from '../base/words.js';
 import { LOCAL } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
 const DAY = 86_400_000;
-/** Authorities that renew by themselves mostly do so 30 days before. */
+/** Less than 30 days, the time before expiry at which most automated certificate authorities renew. */
 const SOON_MS = 21 * DAY;
 const URGENT_MS = 3 * DAY;
 
@@ -13,10 +13,10 @@ export const certificates: Check = function* ({ present, measured, probes }) {
     yield {
       code: 'tls-failed',
       severity: 'critical',
-      what: `${address} answers, but no TLS connection can be made`,
+      what: `${address} responds, but the TLS handshake fails`,
       why: `${failure}.`,
       remedy:
-        "If your `--tls-ca` is right, make a certificate with `eraft cert node ID HOST --force`, and replace the node's files.",
+        "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
   const secured = measured.flatMap(({ id, tls, vitals }) =>
@@ -27,8 +27,8 @@ export const certificates: Check = function* ({ present, measured, probes }) {
       code: 'tls-off',
       severity: 'note',
       what: 'connections are not encrypted',
-      why: 'whoever is on the network can read and change what is sent.',
-      remedy: 'Unless you trust the network, make certificates with `eraft cert init`, and turn TLS on node by node.',
+      why: 'anyone with access to the network can read and modify the traffic.',
+      remedy: 'Unless you trust the network, create certificates with `eraft cert init`, and enable TLS one node at a time.',
     };
   }
   if (secured.length === 0) return measured.length === 0 ? undefined : 'none: TLS is off';
@@ -38,9 +38,9 @@ export const certificates: Check = function* ({ present, measured, probes }) {
     yield {
       code: 'certificate-not-taken',
       severity: 'warning',
-      what: `node ${id} cannot use the certificate on its disk`,
-      why: `${problem}. It goes on with the one before, but could not start again.`,
-      remedy: 'Correct the files of `--tls-cert`, `--tls-key` and `--tls-ca`. They are read again within seconds.',
+      what: `node ${id} cannot reload its certificate files`,
+      why: `${problem}. The node still uses the previous certificate, but would fail to restart.`,
+      remedy: 'Correct the files given by `--tls-cert`, `--tls-key` and `--tls-ca`. They are reloaded within seconds.',
     };
   }
   const plain = present.filter(({ tls }) => tls?.optional !== false);
@@ -49,14 +49,14 @@ export const certificates: Check = function* ({ present, measured, probes }) {
     yield {
       code: 'tls-partial',
       severity: 'warning',
-      what: `connections without TLS are still taken by ${named('node', idsOf(plain))}`,
-      why: `encryption is only half turned on. The nodes that have TLS count ${counted(open, 'such connection')}.`,
+      what: `connections without TLS are still accepted by ${named('node', idsOf(plain))}`,
+      why: `encryption is only partly enabled. The nodes with TLS report ${counted(open, 'unencrypted connection')}.`,
       remedy:
-        'Give all nodes their certificates and all clients `--tls-ca`. Then restart the nodes one by one without `--tls-optional`.',
+        'Configure a certificate on every node and `--tls-ca` on every client. Then restart the nodes one at a time without `--tls-optional`.',
     };
   }
   const leftMs = Math.min(...secured.map((each) => each.leftMs));
-  return leftMs > 0 ? `the first expires in ${duration(leftMs)}` : 'expired';
+  return leftMs > 0 ? `earliest expiry in ${duration(leftMs)}` : 'expired';
 };
 
 function expiring(id: number, leftMs: number, expiresAt: string): Finding {
@@ -64,7 +64,7 @@ function expiring(id: number, leftMs: number, expiresAt: string): Finding {
     code: 'certificate-expiry',
     severity: leftMs < URGENT_MS ? 'critical' : 'warning',
     what: `the certificate of node ${id} ${leftMs > 0 ? `expires in ${duration(leftMs)}` : 'has expired'}`,
-    why: `it ends at ${expiresAt}, or its authority does. From then on, no client and no node can connect.`,
-    remedy: `Make a new one with \`eraft cert node ${id} HOST --force\`, and replace the node's files. No restart is needed.`,
+    why: `the certificate or its authority is valid only until ${expiresAt}. After that, clients and other nodes cannot connect.`,
+    remedy: `Create a new certificate with \`eraft cert node ${id} HOST --force\`, and replace the node's certificate files. No restart is needed.`,
   };
 }

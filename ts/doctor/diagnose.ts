@@ -1,9 +1,10 @@
-// ts/doctor: what is wrong with a cluster, and what to do about it. `eraft doctor` and the page both say what is found here.
+// Diagnoses a cluster from its status, and suggests remedies. `eraft doctor` and the web console both display the
+// findings. trend.ts computes the points of the console's charts.
 //
-// In:   the status of a cluster. Out: findings, the most urgent first; points for charts (trend.ts).
-// Not:  I/O, clocks, anything of Node: it runs in the browser, too.
-// May import: ts/base/words.ts, types of ts/proto.
-// Start here, then groups.ts.
+// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/words.ts
+// and types from ts/proto.
+//
+// Start reading here, then groups.ts.
 import type { ClusterStatus } from '../proto/status.js';
 import { addresses } from './addresses.js';
 import { certificates } from './certificates.js';
@@ -11,7 +12,7 @@ import type { Check, Finding, Patient, Probe, Severity } from './finding.js';
 import { groups, nodes } from './groups.js';
 import { clocks, disks, files, versions } from './machines.js';
 
-/** Of findings that are equally severe, those of the earlier check come first. */
+/** The order matters: findings of equal severity are listed in the order of their checks. */
 const CHECKS = { disks, groups, nodes, certificates, addresses, clocks, files, versions } satisfies Record<
   string,
   Check
@@ -20,23 +21,28 @@ const SEVERITIES: readonly Severity[] = ['critical', 'warning', 'note'];
 
 export interface Checked {
   readonly name: string;
-  /** `unknown`: no node has told what this check needs. */
+  /** `unknown` if no node reported the data that the check needs. */
   readonly state: Severity | 'ok' | 'unknown';
+  /** A one-line summary of what the check measured. */
   readonly seen: string;
 }
 
 export interface Diagnosis {
-  /** Notes leave it `ok`. */
+  /** The highest severity of any finding. Notes do not count. */
   readonly state: 'critical' | 'warning' | 'ok';
   readonly checks: readonly Checked[];
-  /** What to do first comes first. */
+  /** Ordered by urgency, most urgent first. */
   readonly findings: readonly (Finding & { readonly check: string })[];
 }
 
-/** The status when no node has answered. */
+/** The status to diagnose when no node responded. */
 export const SILENCE: ClusterStatus = { clusterId: '', leader: null, replicas: [] };
 
-/** @param probes - of who can ask several addresses */
+/**
+ * Runs all checks.
+ *
+ * @param probes - The results of querying each address directly. The web console cannot do that, and passes none.
+ */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
   const present = status.replicas.filter(({ reachable }) => reachable);
   const measured = present.flatMap(({ vitals, ...node }) => (vitals === undefined ? [] : [{ ...node, vitals }]));
@@ -57,7 +63,7 @@ function run(name: string, check: Check, patient: Patient): { checked: Checked; 
     found.push({ check: name, ...step.value, what: capital(what), why: capital(why) });
   }
   const state = found.sort(bySeverity)[0]?.severity ?? (step.value === undefined ? 'unknown' : 'ok');
-  return { checked: { name, state, seen: step.value ?? 'no node has told' }, found };
+  return { checked: { name, state, seen: step.value ?? 'no data' }, found };
 }
 
 function bySeverity(a: Finding, b: Finding): number {

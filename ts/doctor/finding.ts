@@ -1,35 +1,41 @@
+// The types that all doctor checks share.
 import type { ClusterStatus, ReplicaStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
-/** `critical`: requests fail, or are about to. `warning`: somebody should act. `note`: good to know. */
+/**
+ * `critical`: requests are failing or are about to. `warning`: an operator should act. `note`: for information only.
+ */
 export type Severity = 'critical' | 'warning' | 'note';
 
 export interface Finding {
-  /** Stable, for scripts. docs/doctor.md lists all. */
+  /** A stable identifier for scripts. All codes are listed in docs/doctor.md. */
   readonly code: string;
   readonly severity: Severity;
   readonly what: string;
   readonly why: string;
-  /** Commands and options stand in backticks. */
+  /** The suggested fix. Commands and options are enclosed in backticks. */
   readonly remedy: string;
 }
 
-/** What came of asking one address for the status. */
+/** The result of requesting the status from one address. */
 export type Probe = { readonly address: string } & (
   | { readonly status: ClusterStatus; readonly failure?: undefined; readonly isOfTls?: undefined }
   | { readonly status?: undefined; readonly failure: string; readonly isOfTls?: boolean }
 );
 
-/** What a check looks at. */
+/** The data that a check examines. */
 export interface Patient {
   readonly status: ClusterStatus;
   readonly probes: readonly Probe[];
-  /** The nodes that have answered. */
   readonly present: readonly ReplicaStatus[];
+  /** The reachable nodes that reported vitals (disk, clock and latency measurements). */
   readonly measured: readonly (ReplicaStatus & { readonly vitals: Vitals })[];
 }
 
-/** Yields findings, causes before their effects. Returns what it has seen, or undefined if there was nothing to look at. */
+/**
+ * A check yields its findings, causes before their effects. It returns a one-line summary of what it measured, or
+ * undefined if it had no data.
+ */
 export type Check = (patient: Patient) => Generator<Finding, string | undefined>;
 
 export function idsOf(things: readonly { readonly id: number }[]): number[] {

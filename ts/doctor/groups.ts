@@ -1,12 +1,12 @@
-// Can every group serve, and does every node take part?
+// Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
 import { counted, named } from '../base/words.js';
 import type { ReplicaRole, ReplicaStatus } from '../proto/status.js';
 import { type Check, type Finding, idsOf, type Patient } from './finding.js';
 import { type Standing, standingsOf, takesPart } from './standing.js';
 
-/** Under load, a replica that keeps up lacks some dozens. */
+/** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
-/** A restart of five nodes, one after the other, may take as many. */
+/** The number of recent elections that is tolerated. A rolling restart of five nodes can cause this many. */
 const ELECTIONS_MAX = 5;
 
 export const groups: Check = function* ({ status, present, measured }) {
@@ -17,7 +17,7 @@ export const groups: Check = function* ({ status, present, measured }) {
       code: 'not-formed',
       severity: 'critical',
       what: 'the cluster has not formed yet',
-      why: 'a new cluster begins when all of its nodes have met. Until then, nothing can be read or written.',
+      why: 'a new cluster forms only after all of its initial nodes have connected to each other. Until then, it serves no reads or writes.',
       remedy: `${awaited.length > 0 ? `Start ${named('node', awaited)}. ` : ''}Check that all nodes have the same \`--peers\`.`,
     };
     return 'not formed';
@@ -27,37 +27,37 @@ export const groups: Check = function* ({ status, present, measured }) {
   if (first.state === 'down') yield noMajority(first, others.length > 0);
   else if (first.state === 'leaderless') yield noLeader('the cluster');
   yield* ofShards(others);
-  // A node that was away counts all elections that it has missed.
+  // Use the minimum, because a node that was down also counts all the elections that it missed.
   const elections = Math.min(...measured.map(({ vitals }) => vitals.elections));
   if (measured.length > 0 && elections > ELECTIONS_MAX) {
     yield {
       code: 'elections',
       severity: 'warning',
-      what: `there were ${elections} elections in the last minutes`,
-      why: 'requests wait during each one. Usually a machine, a disk or the network pauses for longer than the election timeout.',
+      what: `there were ${elections} elections in the last few minutes`,
+      why: 'requests stall during each election. The usual cause is a machine, disk or network that pauses for longer than the election timeout.',
       remedy: 'Look for overloaded machines and slow disks, or raise `--election-timeout-ms`.',
     };
   }
   const unlisted = (status.shardCount ?? 1) - shards.length;
   const led = shards.filter(({ leader }) => leader !== null).length;
-  return `${led} of ${counted(shards.length, 'shard')} served${unlisted > 0 ? `; ${unlisted} more not looked at` : ''}`;
+  return `${led} of ${counted(shards.length, 'shard')} available${unlisted > 0 ? `; ${unlisted} more not checked` : ''}`;
 };
 
 function bringBack(missing: readonly number[]): string {
   const lost =
-    'Only if the data there are lost for good: restore a backup, or see what `eraft recover --dry-run` can save.';
-  return `Bring back ${named('node', missing)}: start eraft there. If it runs, ask there too: the network may be cut. ${lost}`;
+    'Only if the data of those nodes is permanently lost, restore a backup, or run `eraft recover --dry-run` to see what can be recovered.';
+  return `Start eraft on ${named('node', missing)}. If it is already running, run \`eraft doctor\` there to check for a network partition. ${lost}`;
 }
 
 function noMajority({ nodes, missing }: Standing, isSplit: boolean): Finding {
   const effect = isSplit
-    ? 'nodes and shards cannot be changed. Shards that have a majority of their own go on, unless access control is on.'
-    : 'nothing can be written, and only stale reads are answered.';
+    ? 'membership and shards cannot be changed. Shards that still have their own quorum keep serving, unless access control is enabled.'
+    : 'writes fail, and only stale reads are served.';
   return {
     code: 'no-majority',
     severity: 'critical',
-    what: `no majority: ${missing.length} of ${counted(nodes.length, 'voting node')} missing`,
-    why: `until ${Math.floor(nodes.length / 2) + 1} of the ${nodes.length} reach each other, ${effect}`,
+    what: `no quorum: ${missing.length} of ${counted(nodes.length, 'voting node')} missing`,
+    why: `until ${Math.floor(nodes.length / 2) + 1} of the ${nodes.length} voting nodes can reach each other, ${effect}`,
     remedy: bringBack(missing),
   };
 }
@@ -66,10 +66,10 @@ function noLeader(whom: string): Finding {
   return {
     code: 'no-leader',
     severity: 'critical',
-    what: `nobody leads ${whom}`,
-    why: 'enough nodes answer, but they have elected no leader. Requests wait.',
+    what: `no leader for ${whom}`,
+    why: 'a quorum of nodes responds, but no leader has been elected. Requests are waiting.',
     remedy:
-      'An election takes a second or two. If this lasts, check that the nodes reach each other and that their disks work.',
+      'An election takes a second or two. If this persists, check that the nodes can reach each other and that their disks work.',
   };
 }
 
@@ -79,8 +79,8 @@ function* ofShards(shards: readonly Standing[]): Generator<Finding> {
     yield {
       code: 'shards-down',
       severity: 'critical',
-      what: `${named('shard', idsOf(down))} cannot be used`,
-      why: 'a shard needs most of its nodes. Without them its keys cannot be written, and at best stale reads are answered.',
+      what: `${named('shard', idsOf(down))} ${down.length === 1 ? 'is' : 'are'} unavailable`,
+      why: 'a shard needs a majority of its nodes. Without it, writes to its keys fail, and at most stale reads are served.',
       remedy: bringBack([...new Set(down.flatMap(({ missing }) => missing))].sort((a, b) => a - b)),
     };
   }
@@ -92,9 +92,9 @@ function* ofShards(shards: readonly Standing[]): Generator<Finding> {
       code: 'shards-moving',
       severity: 'note',
       what: `${named('shard', idsOf(moving))} ${moving.length === 1 ? 'is' : 'are'} moving`,
-      why: 'the new nodes get a copy first. A shard is served while it moves.',
+      why: 'the target nodes are receiving a copy of the data. A shard stays available while it moves.',
       remedy:
-        'Wait. If a move does not end, check that its new nodes run and have space: `eraft shard list` names them.',
+        'No action is needed. If a move does not finish, check that the target nodes (see `eraft shard list`) are running and have free disk space.',
     };
   }
 }
@@ -114,9 +114,9 @@ export const nodes: Check = function* (patient) {
     yield {
       code: 'auth-partial',
       severity: 'critical',
-      what: `anybody may do everything at ${named('node', idsOf(open))}`,
-      why: 'access control is only half turned on, and one node without it opens the whole cluster.',
-      remedy: 'Restart eraft there with `--auth`. Then look for strangers in `eraft user list`.',
+      what: `access control is disabled on ${named('node', idsOf(open))}`,
+      why: 'access control is only partly enabled, and a single node without it gives anyone full access to the cluster.',
+      remedy: 'Restart eraft there with `--auth`. Then check `eraft user list` for unexpected users.',
     };
   }
   if (first.nodes.length < 3) {
@@ -124,11 +124,11 @@ export const nodes: Check = function* (patient) {
       code: 'few-voters',
       severity: 'note',
       what: `the cluster has only ${counted(first.nodes.length, 'voting node')}`,
-      why: 'it takes three to go on when a machine fails.',
-      remedy: 'If you need that, add nodes with `eraft serve --join`. Else run `eraft backup` regularly.',
+      why: 'a cluster needs three voting nodes to survive the failure of a machine.',
+      remedy: 'If you need fault tolerance, add nodes with `eraft serve --join`. Otherwise run `eraft backup` regularly.',
     };
   }
-  return `${present.filter(takesPart).length} of ${status.replicas.length} taking part`;
+  return `${present.filter(takesPart).length} of ${status.replicas.length} active`;
 };
 
 function away({ id }: ReplicaStatus, { present }: Patient, first: Standing): Finding {
@@ -138,31 +138,31 @@ function away({ id }: ReplicaStatus, { present }: Patient, first: Standing): Fin
     return {
       code: 'node-refused',
       severity: 'warning',
-      what: `node ${id} and the others refuse each other`,
+      what: `connections between node ${id} and the other nodes are rejected`,
       why: `${refused}.`,
-      remedy: `Read the log of node ${id}. Correct its data folder, version or certificate, and start it again.`,
+      remedy: `Read the log of node ${id}. Correct its data directory, version or certificate, and restart it.`,
     };
   }
-  const reason = views.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no answer within a second';
+  const reason = views.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no response within one second';
   const isLast =
     first.state === 'exposed' && first.missing.includes(id) && 2 * (first.missing.length + 1) >= first.nodes.length;
   const certified = present.some(({ tls }) => tls) ? ' and a certificate for the next id (`eraft cert node`)' : '';
-  const replace = ` If it is gone for good, start a new node with \`--join\`${certified}, then run \`eraft node replace ${id} NEW\`.`;
+  const replace = ` If it is permanently lost, start a new node with \`--join\`${certified}, then run \`eraft node replace ${id} NEW\`.`;
   return {
     code: 'node-away',
     severity: 'warning',
-    what: `node ${id} does not answer`,
-    why: `${reason}.${isLast ? ' If one more voting node fails, the majority is lost.' : ''}`,
-    remedy: `Start it. If it runs, check its address and the firewall.${first.state === 'down' ? '' : replace}`,
+    what: `node ${id} is unreachable`,
+    why: `${reason}.${isLast ? ' If one more voting node fails, the cluster loses its quorum.' : ''}`,
+    remedy: `Start the node. If it is running, check its address and the firewall.${first.state === 'down' ? '' : replace}`,
   };
 }
 
 const REMEDIES: Partial<Record<ReplicaRole, string>> = {
-  failed: 'Read its log, and check its disk. Then start it again.',
-  unknown: 'Put its own data folder back, or start it with an empty one and `--join`.',
-  removed: 'Stop it, and delete its data folder.',
+  failed: 'Read the log of the node and check its disk, then restart it.',
+  unknown: 'Put the original data directory of the node back, or start it with an empty directory and `--join`.',
+  removed: 'Stop the node and delete its data directory.',
   blank:
-    'Start the other nodes, and check `--peers`. If it has lost its data, start it with an empty folder and `--join`.',
+    'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',
 };
 
 function isTroubled(node: ReplicaStatus, isFormed: boolean): boolean {
@@ -175,7 +175,7 @@ function troubled(node: ReplicaStatus): Finding {
   return {
     code: 'node-troubled',
     severity: 'warning',
-    what: `node ${id} ${takesPart(node) ? 'reports a problem' : 'takes no part'}`,
+    what: `node ${id} ${takesPart(node) ? 'reports a problem' : 'is not participating in the cluster'}`,
     why: `${problem}.`,
     remedy: REMEDIES[role] ?? 'Keep all other nodes running, and read the log of this one.',
   };
@@ -191,8 +191,8 @@ function* behind({ id, problem }: ReplicaStatus, all: readonly Standing[]): Gene
     code: 'node-behind',
     severity: 'warning',
     what: `node ${id} is ${counted(entries, 'entry', 'entries')} behind`,
-    why: `${problem ?? 'it was away, or its disk or network is slower than your writes'}.`,
+    why: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
-      'Stop no other node until it has caught up. If it does not gain, check its disk, or raise `--catch-up-bytes-per-second-max`.',
+      'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`.',
   };
 }

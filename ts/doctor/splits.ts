@@ -1,4 +1,4 @@
-// Why shards were split, or are not, and what they wait for, in words: for the command line and the page.
+// Messages about shard splits and blocked transactions, shared by the CLI and the web console.
 import { amount, counted } from '../base/words.js';
 import type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 import type { ClusterStatus } from '../proto/status.js';
@@ -8,21 +8,21 @@ function over(by: keyof SplitLimits, limit: number): string {
 }
 
 export function originText({ from, by, limit }: ShardOrigin): string {
-  return `from ${from === 1 ? 'the whole store' : from} by ${by}${by === 'hand' ? '' : ` (${over(by, limit)})`}`;
+  return `from ${from === 1 ? 'the whole store' : from} ${by === 'hand' ? 'manually' : `by ${by} (${over(by, limit)})`}`;
 }
 
 export function limitsText({ size, load }: SplitLimits): string {
   const limits = [size !== null && over('size', size), load !== null && over('load', load)].filter(Boolean);
-  return limits.length === 0 ? 'shards do not split by themselves' : `shards split when ${limits.join(' or ')}`;
+  return limits.length === 0 ? 'automatic splitting is off' : `shards split when ${limits.join(' or ')}`;
 }
 
-/** A line for each shard that is over a limit, and stays whole. */
+/** Returns one line for each shard that exceeds a split limit but could not be split. */
 export function unsplitLines({ replicas, shards }: ClusterStatus): string[] {
   return replicas
     .flatMap(({ unsplit = [] }) => unsplit)
     .map(
       ({ shard, by, limit, why }) =>
-        `${shards ? `shard ${shard}` : 'the store'} is ${over(by, limit)}, and is not split: ${why}`,
+        `${shards ? `shard ${shard}` : 'the store'} is ${over(by, limit)}, but has not been split: ${why}`,
     );
 }
 
@@ -31,6 +31,6 @@ export function stuckLines({ replicas }: ClusterStatus): string[] {
     .flatMap(({ stuckLoans = [] }) => stuckLoans)
     .map(
       ({ shard, home }) =>
-        `some keys of shard ${shard} cannot be used: they are in a transaction that only shard ${home} can end. Bring its nodes back, or give them room`,
+        `some keys of shard ${shard} are locked by a transaction that only its coordinator, shard ${home}, can finish. Check that the nodes of shard ${home} are running and have free disk space`,
     );
 }

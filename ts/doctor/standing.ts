@@ -1,12 +1,12 @@
-// How each group stands, from the status of the cluster.
+// Derives the health of each Raft group from the cluster status.
 import type { ClusterStatus, ReplicaStatus, ShardStatus } from '../proto/status.js';
 import type { Lag } from '../proto/vitals.js';
 import { idsOf } from './finding.js';
 
 export interface Standing extends ShardStatus {
-  /** Those of its voters that take no part. */
+  /** The group's voters that are unreachable or not participating. */
   readonly missing: readonly number[];
-  /** `down`: without a majority. `exposed`: it serves with fewer copies than it should have. */
+  /** `down`: no quorum. `leaderless`: a quorum but no leader. `exposed`: serving, but some voters are missing. */
   readonly state: 'down' | 'leaderless' | 'exposed' | 'well';
   readonly lags: readonly Lag[];
 }
@@ -15,7 +15,10 @@ export function takesPart({ role }: ReplicaStatus): boolean {
   return ['leader', 'follower', 'candidate', 'preCandidate'].includes(role);
 }
 
-/** The first group knows the members. It has all keys, too, until the store is split: then `shards` are other groups. */
+/**
+ * Returns the health of the meta group and of the groups that store keys. Until the first split the meta group stores
+ * all keys, and is the only element of `shards`.
+ */
 export function standingsOf(status: ClusterStatus): { first: Standing; shards: readonly Standing[] } {
   const { replicas, learners = [] } = status;
   const active = new Set(idsOf(replicas.filter(takesPart)));
@@ -23,7 +26,7 @@ export function standingsOf(status: ClusterStatus): { first: Standing; shards: r
   const standing = (shard: ShardStatus): Standing => {
     const missing = shard.nodes.filter((node) => !active.has(node));
     const isDown = 2 * missing.length >= shard.nodes.length;
-    // The last news of a leader outlive it.
+    // The reported leader may be stale: it is still listed for a while after it has failed.
     const leader = isDown || !active.has(shard.leader ?? 0) ? null : shard.leader;
     const served = missing.length > 0 ? 'exposed' : 'well';
     const unserved = isDown ? 'down' : 'leaderless';

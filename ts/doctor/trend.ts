@@ -1,18 +1,18 @@
-// The last hour of a cluster: a point for each two statuses that follow each other.
+// Computes the time series for the last hour of a cluster. Each point is derived from two consecutive statuses.
 import type { ReplicaStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
 export const POINT_EVERY_MS = 5_000;
 const TREND_MS = 3_600_000;
 
-/** Of all nodes that have answered. null: nothing was measured. */
+/** Measurements aggregated over all nodes that responded. A field is null if nothing was measured. */
 export interface Point {
   readonly timeMs: number;
   readonly writesPerSecond: number | null;
   readonly readsPerSecond: number | null;
   readonly writeMsP50: number | null;
   readonly writeMsP99: number | null;
-  /** Of the node that has most. */
+  /** `logBytes` and `storeBytes` are the maximum over the nodes. */
   readonly logBytes: number;
   readonly storeBytes: number;
 }
@@ -43,7 +43,10 @@ export function pointOf(timeMs: number, before: readonly ReplicaStatus[], replic
   };
 }
 
-/** The last hour of both, in order. If the clock was set back, the newer points replace those that now lie ahead. */
+/**
+ * Appends `newer` to `points` and keeps the last hour. If the clock was set back, existing points that now lie in the
+ * future are dropped.
+ */
 export function extended(points: readonly Point[], newer: readonly Point[]): readonly Point[] {
   const [first, last] = [newer[0], newer.at(-1)];
   if (first === undefined || last === undefined) return points;
@@ -51,7 +54,7 @@ export function extended(points: readonly Point[], newer: readonly Point[]): rea
   return [...kept, ...newer].slice(-1 - TREND_MS / POINT_EVERY_MS);
 }
 
-/** Takes the observations of a bucket to be spread evenly in it. */
+/** Estimates a quantile from histogram buckets (bounds in seconds), interpolating linearly within a bucket. */
 function quantileMs(share: number, bounds: readonly number[], counts: readonly number[]): number | null {
   let rank = share * counts.reduce((all, count) => all + count, 0);
   for (const [i, count] of counts.entries()) {
