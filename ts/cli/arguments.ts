@@ -1,15 +1,15 @@
-// Where options end and data begins.
+// Separates the options of a command line from its operands (the key and the value).
 //
-// A key and a value are data, whatever they look like: `eraft put note "$text"` stores `--file=/etc/passwd` if that is the text.
-// So options stand before the key or behind the value, and what stands between is taken as it is:
+// An operand is never parsed as an option: `eraft put note "$text"` stores the string `--file=/etc/passwd` if that is
+// the text. Options therefore go before the key or after the value:
 //
 //   eraft put [options] KEY VALUE [options]        eraft get [options] KEY [options]
 //
-// A key that is spelt like an option of the command comes after `--`.
+// A key that is spelled like one of the command's options must follow `--`.
 import type { Command, Option } from 'commander';
 import { UsageError } from './exit.js';
 
-/** The options and the data of a command line, apart; commander takes everything behind `--` as it is. */
+/** Reorders `argv` so that the options come first and the operands follow `--`, where commander does not parse them. */
 export function separateData(program: Command, argv: readonly string[]): string[] {
   const command = program.commands.find((each) => each.name() === argv[0]);
   if (command !== undefined && command.commands.length > 0)
@@ -18,7 +18,7 @@ export function separateData(program: Command, argv: readonly string[]): string[
   if (command === undefined || first?.name() !== 'key') return [...argv];
   const rest = argv.slice(1);
   const options = takeOptions(command, rest);
-  if (rest[0] === '--') return [...argv]; // said by the user
+  if (rest[0] === '--') return [...argv]; // the user has already separated them
   const data = rest.splice(0, 1);
   if (data.length === 1 && second !== undefined) data.push(...takeSecond(command, rest, second.name() === 'value'));
   const behind = takeOptions(command, rest);
@@ -28,14 +28,18 @@ export function separateData(program: Command, argv: readonly string[]): string[
   if (unexpected !== undefined && !unexpected.startsWith('-') && odd >= 0) {
     throw new UsageError(
       `too many arguments: ${JSON.stringify(unexpected)}`,
-      `${JSON.stringify(data[odd])} is in the place of the ${odd === 0 ? 'key' : 'value'}, so it was taken as the ${odd === 0 ? 'key' : 'value'}`,
-      `write options before the key or ${second === undefined ? 'after it' : 'after the value'}; eraft ${command.name()} --help lists them`,
+      `${JSON.stringify(data[odd])} is in the position of the ${odd === 0 ? 'key' : 'value'}, so it was not parsed as an option`,
+      `put options before the key or ${second === undefined ? 'after it' : 'after the value'}; eraft ${command.name()} --help lists the options`,
     );
   }
   return [command.name(), ...options, ...behind, ...rest, ...(data.length === 0 ? [] : ['--', ...data])];
 }
 
-/** @param anything - the second place takes any text; else what is spelt like an option is one */
+/**
+ * Removes the second operand from the front of `remaining` and returns it, if there is one.
+ *
+ * @param acceptsAnyText - If true, the operand may be spelled like an option. If false, such text is an option.
+ */
 function takeSecond(command: Command, rest: string[], anything: boolean): string[] {
   const [next] = rest;
   if (next === undefined) return [];
@@ -46,8 +50,8 @@ function takeSecond(command: Command, rest: string[], anything: boolean): string
 }
 
 /**
- * `put KEY --file PATH`: the value is in a file. Whoever gives a text as the value cannot cause that: a PATH has to follow, and
- * nothing but options may be left.
+ * Detects the form `put KEY --file PATH`. An untrusted value cannot trigger it, because a value is a single argument,
+ * while this form needs `--file` followed by a path, with only options after them.
  */
 function readsFile(command: Command, rest: readonly string[]): boolean {
   const left = [...rest];
@@ -56,7 +60,7 @@ function readsFile(command: Command, rest: readonly string[]): boolean {
   return left.length === 0 && at >= 0 && at + 1 < options.length;
 }
 
-/** Takes the options at the front of `rest`, each with its value. */
+/** Removes the leading options, with their values, from `remaining` and returns them. */
 function takeOptions(command: Command, rest: string[]): string[] {
   const taken: string[] = [];
   for (let next = rest[0]; next !== undefined; next = rest[0]) {

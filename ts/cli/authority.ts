@@ -1,10 +1,10 @@
-// A small certificate authority: keys on the curve P-256, which every client of TLS knows.
+// A minimal certificate authority (CA). It uses ECDSA keys on the P-256 curve, which all common TLS clients support.
 import 'reflect-metadata';
 import { createPrivateKey, KeyObject, randomBytes, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 
-/** Both in PEM. */
+/** A certificate and its private key, both PEM-encoded. */
 export interface Issued {
   readonly cert: string;
   readonly key: string;
@@ -12,7 +12,7 @@ export interface Issued {
 
 export interface Subject {
   readonly name: string;
-  /** Where it serves. None: it is a client. */
+  /** The host names and IP addresses of a node. Empty for a client certificate. */
   readonly hosts: readonly string[];
   readonly days: number;
 }
@@ -24,7 +24,8 @@ const AUTHORITY_DAYS = 3_653;
 export async function makeAuthority(): Promise<Issued> {
   const keys = await makeKeys();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    name: [{ CN: [`eraft authority ${randomBytes(4).toString('hex')}`] }], // an old and a new one are trusted side by side
+    // The random suffix distinguishes the old CA from the new one while both are trusted during a rotation.
+    name: [{ CN: [`eraft authority ${randomBytes(4).toString('hex')}`] }],
     ...validFor(AUTHORITY_DAYS),
     keys,
     signingAlgorithm: ALGORITHM,
@@ -66,7 +67,7 @@ function makeKeys(): Promise<webcrypto.CryptoKeyPair> {
   return webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
 }
 
-/** From yesterday on: other clocks may be behind. */
+/** The period starts one day in the past, to tolerate clock skew. */
 function validFor(days: number): { notBefore: Date; notAfter: Date } {
   return { notBefore: new Date(Date.now() - DAY_MS), notAfter: new Date(Date.now() + days * DAY_MS) };
 }

@@ -1,4 +1,5 @@
-// Where a backup is written: to a file that appears when it is whole, or as it comes to a device, a pipe or standard output.
+// The destination of a backup. A regular file is written under a temporary name and renamed when it is complete. A
+// device, a pipe or standard output is streamed to directly.
 import {
   closeSync,
   createWriteStream,
@@ -21,7 +22,11 @@ import type { Io } from './io.js';
 
 type Bytes = AsyncIterable<Uint8Array>;
 
-/** @throws EraftError ERAFT_IO when it cannot be written to; whatever `bytes` throws */
+/**
+ * Writes the backup to its destination.
+ *
+ * @throws EraftError ERAFT_IO if the destination cannot be written. An error from `bytes` is rethrown unchanged.
+ */
 export type WriteTo = (bytes: Bytes) => Promise<void>;
 
 export type Target =
@@ -30,7 +35,7 @@ export type Target =
 
 const STANDARD_OUTPUT = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
 
-/** @throws UsageError for a folder, or a file that exists, without `force` */
+/** @throws UsageError if the destination is a directory, or an existing file and `force` is false. */
 export function targetOf(given: string, force: boolean, { stdout }: Io): Target {
   if (STANDARD_OUTPUT.includes(given)) {
     const output = new Writable({ write: (chunk, _encoding, done) => void stdout.write(chunk, done) });
@@ -39,7 +44,7 @@ export function targetOf(given: string, force: boolean, { stdout }: Io): Target 
   const path = behindLinks(resolve(given));
   const found = statsOf(path);
   if (found?.isDirectory()) {
-    throw new UsageError(`${path} is a folder`, 'a backup is one file', `name a file in it: ${path}/all.snap`);
+    throw new UsageError(`${path} is a directory`, 'a backup is a single file', `specify a file in that directory, such as ${path}/all.snap`);
   }
   if (found !== undefined && (!found.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
     return { kind: 'stream', name: path, write: (bytes) => copy(bytes, createWriteStream(path), path) };
@@ -47,7 +52,7 @@ export function targetOf(given: string, force: boolean, { stdout }: Io): Target 
   if (found !== undefined && !force) {
     throw new UsageError(
       `${path} exists`,
-      'a backup does not replace a file unless told to',
+      'a backup does not overwrite an existing file by default',
       'choose another name, or add --force',
     );
   }
@@ -56,7 +61,7 @@ export function targetOf(given: string, force: boolean, { stdout }: Io): Target 
   return { kind: 'file', path, part, write: (bytes) => copy(bytes, createWriteStream(part, options), part) };
 }
 
-/** Gives the file its name, and makes that last. */
+/** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
 export function finish({ part, path }: { readonly part: string; readonly path: string }): void {
   renameSync(part, path);
   const folder = openSync(dirname(path), 'r');
@@ -89,10 +94,10 @@ async function copy(bytes: Bytes, to: Writable, name: string): Promise<void> {
   }
 }
 
-/** As Linux does. */
+/** The same limit as in Linux. */
 const LINKS_MAX = 40;
 
-/** The file that a name stands for: links are followed, also to a file that does not exist yet. */
+/** Follows symbolic links, including a link to a file that does not exist yet. */
 function behindLinks(path: string, hops = 0): string {
   try {
     return realpathSync(path);

@@ -1,12 +1,12 @@
-// How a command ends: exit codes, and errors as text that says what, why, what to do and what was touched.
+// Exit codes and error output. An error is printed with its cause, the next step, and whether anything was changed.
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { ADVICE } from './advice.js';
 
-/** docs/errors.md explains each. */
+/** The exit codes, which are documented in docs/errors.md. */
 export const EXIT = { ok: 0, failure: 1, usage: 2, environment: 3, notFound: 4, outcomeUnknown: 5 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
-/** Something wrong with the command line or the configuration; nothing was done. */
+/** An error in the command line or the configuration, detected before anything was changed. */
 export class UsageError extends Error {
   readonly why: string;
   readonly advice: string;
@@ -19,7 +19,9 @@ export class UsageError extends Error {
   }
 }
 
-/** The folder and the machine around the process, as opposed to what it was asked. */
+/**
+ * Errors caused by the environment (the data directory, ports, certificates or versions) rather than by the request.
+ */
 const ENVIRONMENT: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_DATA_LOCKED',
   'ERAFT_DATA_MISMATCH',
@@ -42,7 +44,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   return ENVIRONMENT.has(error.code) ? EXIT.environment : EXIT.failure;
 }
 
-/** The whole message for standard error, with a newline at the end. */
+/** Formats an error for stderr, including the final newline. */
 export function renderError(error: unknown): string {
   if (error instanceof UsageError) {
     return `eraft: ${error.message}\n  why:  ${error.why}\n  do:   ${error.advice}\n  code: exit ${EXIT.usage}; nothing was changed\n`;
@@ -51,7 +53,8 @@ export function renderError(error: unknown): string {
     const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
     return `eraft: unexpected error, please report it as a bug: ${stack}\n`;
   }
-  // Some messages already say who speaks, why and what to do, better than the table of codes can.
+  // Some messages already have the `eraft:` prefix or their own `why:`, `do:` and `code:` lines. Add only the missing
+  // parts.
   const lines = [error.message.startsWith('eraft: ') ? error.message : `eraft: ${error.message}`];
   if (!/^\s*why:/m.test(error.message)) {
     const cause = error.cause instanceof Error ? error.cause.message : undefined;
@@ -64,12 +67,12 @@ export function renderError(error: unknown): string {
 }
 
 function touched(error: EraftError): string {
-  if (error.outcome === 'unknown') return '; the write may have happened';
+  if (error.outcome === 'unknown') return '; the write may have been applied';
   if (error.outcome === 'not-applied' || ENVIRONMENT.has(error.code) || error.code === 'ERAFT_CONFIG') {
     return '; nothing was changed';
   }
   return '';
 }
 
-/** A command's work: returns how it ended. */
+/** Runs a command and resolves with its exit code. */
 export type Action = () => Promise<ExitCode>;

@@ -1,20 +1,19 @@
-// What SIGHUP means: the terminal has been closed.
+// SIGHUP handling. The signal means that the terminal was closed.
 //
-// `nohup` tells a program to ignore it, and Node sets every signal back to its default when it starts, so that nobody can ask
-// any more. What is left of nohup are the streams: it sends output that would go to a terminal to a file. So a process that
-// writes to no terminal does not end with one.
+// `nohup` sets SIGHUP to be ignored, but Node.js resets all signal dispositions at startup, so that setting is lost.
+// `nohup` also redirects terminal output to a file, which can still be detected. So a process stops on SIGHUP only if
+// it writes to a terminal.
 
-/** Whether the end of a terminal ends this process. */
 function endsWithTerminal(): boolean {
   return process.stdout.isTTY === true || process.stderr.isTTY === true;
 }
 
-/** The signals that ask this process to stop. */
+/** Returns the signals that should stop this process. */
 export function stopSignals(): readonly NodeJS.Signals[] {
   return endsWithTerminal() ? ['SIGTERM', 'SIGINT', 'SIGHUP'] : ['SIGTERM', 'SIGINT'];
 }
 
-/** Without a listener, Node lets SIGHUP end the process. */
+/** Installs an empty listener unless the process writes to a terminal. Without a listener, Node.js exits on SIGHUP. */
 export function ignoreHangUp(): void {
   if (!endsWithTerminal()) process.on('SIGHUP', () => undefined);
 }

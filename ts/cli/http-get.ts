@@ -1,4 +1,4 @@
-// One request to a node over HTTP. Not fetch: that cannot be told which authority to trust.
+// A single HTTP GET request to a node. `fetch` is not used because it cannot be given a custom certificate authority.
 import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -12,7 +12,10 @@ export interface GetOptions {
   readonly token?: string | undefined;
 }
 
-/** @throws (rejects) the error of the connection, for `tlsReason` and `networkReason`; an AbortError after `timeoutMs` */
+/**
+ * @throws The unwrapped connection error, which `tlsReason` and `networkReason` can describe, or an AbortError after
+ *   `timeoutMs`.
+ */
 export async function httpGet(
   endpoint: string,
   path: string,
@@ -27,7 +30,7 @@ export async function httpGet(
     signal: AbortSignal.timeout(o.timeoutMs),
     ...(tls === undefined ? { agent: false } : { createConnection: () => tls.connect(place) }),
   });
-  request.on('error', () => undefined); // later ones end the body
+  request.on('error', () => undefined); // A later error is reported by the response stream.
   const [response] = (await once(request, 'response')) as [IncomingMessage];
   return { status: response.statusCode ?? 0, body: await text(response) };
 }

@@ -1,4 +1,4 @@
-// The process as a command sees it: streams, environment, and what they are.
+// The standard streams and the environment that commands use (replaceable in tests), and helpers for input and output.
 import { realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
@@ -19,19 +19,22 @@ export const PROCESS_IO: Io = {
   environment: process.env,
 };
 
-/** Writes and waits until the stream has taken it: nothing is lost when the process ends next. False: nobody reads it any more. */
+/**
+ * Writes `chunk` and waits until it is flushed, so that the process can exit without losing output. Resolves with false
+ * if the reader has closed the pipe.
+ */
 export function write(stream: Writable, chunk: string | Uint8Array): Promise<boolean> {
   return new Promise((resolve, reject) => {
     stream.write(chunk, (error) => {
       if (error === null || error === undefined) resolve(true);
-      // Whoever read our output has gone (`eraft scan | head`): no failure of ours.
+      // The reader closed the pipe (`eraft scan | head`), which is not an error.
       else if ('code' in error && error.code === 'EPIPE') resolve(false);
       else reject(error);
     });
   });
 }
 
-/** Cells as lines, in columns that are as wide as they must be. */
+/** Formats rows of cells as lines with aligned columns. */
 export function tableOf(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((cells) => (cells[column] ?? '').length)));
   return rows.map((cells) =>
@@ -42,17 +45,17 @@ export function tableOf(rows: readonly (readonly string[])[]): string[] {
   );
 }
 
-/** The path of a file that a user names: of the file itself, where the name is a link. */
+/** Returns the absolute path with symbolic links resolved. */
 export function followed(path: string): string {
   const given = resolve(path);
   try {
     return realpathSync(given);
   } catch {
-    return given; // whoever opens it says what is wrong
+    return given; // the error is reported when the path is opened
   }
 }
 
-/** Everything that a stream has to give. */
+/** Reads a stream to its end. */
 export async function readAll(stream: Readable): Promise<Uint8Array> {
   const chunks: Buffer[] = [];
   for await (const chunk of stream) chunks.push(Buffer.from(chunk as Uint8Array));

@@ -1,9 +1,12 @@
-// Keeps a line that comes again and again from filling the log, and from pushing out the lines that explain it.
+// Rate-limits repeated log messages, so that a flood of one message does not fill the log and bury its cause.
 import type { Clock, Timer } from '../base/clock.js';
 
 export const WINDOW_MS = 10_000;
 export const REPEATS_MAX = 100;
-/** Told apart in one window. Further ones count as one for each level: a message may quote what a stranger sent. */
+/**
+ * The maximum number of message kinds that are tracked per window. Further kinds share one counter per level. The bound
+ * is needed because messages may quote untrusted input.
+ */
 export const KINDS_MAX = 128;
 
 type Fields = Readonly<Record<string, unknown>> | undefined;
@@ -13,24 +16,27 @@ export class LogLimit<Level extends string> {
   readonly #clock: Clock;
   readonly #write: (level: Level, message: string, fields: Fields) => void;
   readonly #counts = new Map<string, number>();
-  /** The newest line of each kind that is over the limit, in the order in which they came. */
+  /** For each kind that is over the limit, its most recent line, ordered by arrival. */
   readonly #held = new Map<string, readonly [Level, string, Fields]>();
   #window: Timer | undefined;
   #suppressed = 0;
 
-  /** @param repeatsMax - lines of one kind that are written at once in a window */
+  /** @param repeatsMax - The number of lines of one kind that are written per window before suppression starts. */
   constructor(repeatsMax: number, clock: Clock, write: (level: Level, message: string, fields: Fields) => void) {
     this.#repeatsMax = repeatsMax;
     this.#clock = clock;
     this.#write = write;
   }
 
-  /** Lines left out so far. */
+  /** The total number of suppressed lines. */
   get suppressed(): number {
     return this.#suppressed;
   }
 
-  /** Lines are of one kind if level and message are the same, numbers aside. */
+  /**
+   * Writes the line unless its kind is over the limit. Two lines are of the same kind if they have the same level and
+   * the same message, ignoring numbers.
+   */
   offer(level: Level, message: string, fields?: Fields): void {
     this.#window ??= this.#clock.after(WINDOW_MS, () => this.endWindow());
     const own = `${level} ${message.replaceAll(/\d+/g, '0')}`;
@@ -45,7 +51,10 @@ export class LogLimit<Level extends string> {
     this.#held.set(kind, [level, message, { ...fields, suppressed: count - this.#repeatsMax - 1 }]);
   }
 
-  /** Writes the newest line of each kind that was over the limit: it tells how things stand now. */
+  /**
+   * Ends the current window. For each kind that was over the limit, writes its most recent line, which shows the
+   * current state.
+   */
   endWindow(): void {
     this.#window?.cancel();
     this.#window = undefined;

@@ -1,12 +1,12 @@
-// Log lines on their way to standard error, which may be a pipe that nobody reads, a file on a full disk, or a terminal that
-// stands still. None of them may hold up a replica: what cannot be written soon is dropped and counted.
+// A non-blocking writer of log lines to stderr, which may be an unread pipe, a file on a full disk or a suspended
+// terminal. Logging must never stall the node, so lines that exceed a bounded queue are dropped and counted.
 import { fstatSync, write, writeSync } from 'node:fs';
 
-/** Lines that wait while others are being written; more are dropped. */
+/** The maximum size of the queue that fills while a write is in progress. Further lines are dropped. */
 const HELD_CHARACTERS_MAX = 1024 * 1024;
 const HELD_WITH_AUDIT_MAX = 16 * HELD_CHARACTERS_MAX;
 
-/** Writes text somewhere, and says when it has arrived there or has failed. */
+/** Writes `text` asynchronously, and calls `done` when the write has completed or failed. */
 export type Put = (text: string, done: (error?: Error | null) => void) => void;
 
 export class LogWriter {
@@ -18,28 +18,31 @@ export class LogWriter {
   #dropped = 0;
   #told = 0;
 
-  /** @param lossLine - says, in the format of the log, that so many lines are missing here */
+  /** @param formatDropNotice - Returns a log line which reports that the given number of lines were dropped. */
   constructor(put: Put, lossLine: (lines: number) => string) {
     this.#put = put;
     this.#lossLine = lossLine;
   }
 
-  /** Lines dropped so far. */
+  /** The total number of dropped lines. */
   get dropped(): number {
     return this.#dropped;
   }
 
-  /** @param line - with its newline */
+  /** @param line - Must end with a newline. */
   write(line: string): void {
     this.#add(line, HELD_CHARACTERS_MAX);
   }
 
-  /** It has room that no flood of other lines can take. */
+  /**
+   * Writes an audit line. Audit lines have a higher queue limit, so a flood of ordinary lines cannot cause them to be
+   * dropped.
+   */
   writeAudit(line: string): void {
     this.#add(line, HELD_WITH_AUDIT_MAX);
   }
 
-  /** The process ends: further lines wait for `takeHeld`. */
+  /** Called at process exit. Later lines are only queued, to be collected by `takeQueued`. */
   hold(): void {
     this.#writing = true;
   }
@@ -54,7 +57,7 @@ export class LogWriter {
     if (!this.#writing) this.#next();
   }
 
-  /** What waits now, and is not going to be written by `put`: for the end of the process. */
+  /** Empties the queue and returns its text. The caller is then responsible for writing it. */
   takeHeld(): string {
     const text = this.#held.join('');
     this.#held = [];
@@ -75,16 +78,18 @@ export class LogWriter {
         this.#told = losses;
         this.#next();
       } else {
-        this.#dropped += lines; // tried again with the next line: a full disk may have room by then
+        // The next log line starts a new write attempt; a full disk may have free space by then.
+        this.#dropped += lines;
       }
     });
   }
 }
 
-/** A writer to standard error of this process. What it still holds when the process ends is written then. */
+/** Creates a writer to the stderr of this process. Lines that are still queued at exit are written synchronously. */
 export function openLogWriter(lossLine: (lines: number) => string): LogWriter {
   const kind = fstatSync(2);
-  // Node writes to pipes without waiting for their reader. To files it does wait, so those are written by its thread pool.
+  // `process.stderr` does not block on a pipe, but it blocks on a file or terminal, so those are written through the
+  // thread pool.
   const isPipe = kind.isFIFO() || kind.isSocket();
   const writer = new LogWriter(isPipe ? (text, done) => process.stderr.write(text, done) : putInFile(2), lossLine);
   process.on('exit', () => {
@@ -92,14 +97,14 @@ export function openLogWriter(lossLine: (lines: number) => string): LogWriter {
     try {
       if (rest !== '') writeSync(2, rest);
     } catch {
-      // There is nobody left to tell.
+      // stderr itself failed, so the error cannot be reported.
     }
   });
   return writer;
 }
 
 function putInFile(file: number): Put {
-  let torn = false; // a full disk may have taken a part of a line
+  let torn = false; // set if a failed write (on a full disk) may have left an incomplete line
   return (text, done) => {
     const bytes = Buffer.from(torn ? `\n${text}` : text);
     const from = (start: number): void => {

@@ -1,4 +1,4 @@
-// Log lines of a replica on standard error: text for people, JSON (pino) for collectors.
+// The logger of a node. It writes to stderr, as text or as JSON (using pino).
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT, type Logger, SILENT } from '../base/logger.js';
@@ -9,16 +9,16 @@ const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
 type Level = (typeof LEVELS)[number];
 type Format = (level: Level, message: string, fields: object | undefined) => string;
 
-/** What every JSON line says; a person reads it from the context. */
+/** Fields that are added to every JSON line. The text format omits them. */
 export interface LogContext {
-  /** Known when its folder is open. */
+  /** The node id. Set once the data directory is open. */
   replica?: number;
 }
 
-/** Where log lines are missing. */
-const LOST = 'log lines were dropped: standard error was not read, or had no room';
+/** The message that is logged in place of dropped lines. */
+const LOST = 'log lines were dropped: standard error was not being read, or its disk was full';
 
-/** @param format - `text`, `json`, or `auto`: text on a terminal */
+/** @param format - `text`, `json` or `auto`, which selects text on a terminal and JSON otherwise. */
 export function openLogger(least: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
   if (least === 'silent') return SILENT;
   const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
@@ -65,14 +65,14 @@ function jsonFormat(context: LogContext): Format {
   };
 }
 
-/** What a stranger has sent can neither begin a line of its own nor steer the terminal. */
+/** Replaces control characters, so that untrusted input cannot forge log lines or inject terminal escape sequences. */
 const textLine: Format = (level, message, fields) => {
   const time = new Date().toISOString().slice(11, 23);
   const { replica: _, ...said } = plain(fields);
   return `${time} ${level.padEnd(5)} ${(message + pairs(said)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
 };
 
-/** Errors do not turn into JSON by themselves. */
+/** Converts Error values to strings, because `JSON.stringify` omits their messages. */
 function plain(fields: object | undefined): Record<string, unknown> {
   const out: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(fields ?? {})) {

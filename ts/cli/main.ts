@@ -1,26 +1,28 @@
 #!/usr/bin/env node
-// ts/cli: the `eraft` binary. Reads the command line and configuration, runs one command, turns errors into exit codes.
+// The entry point of the `eraft` command. The CLI reads argv, `ERAFT_*` variables and a configuration file, runs one
+// command, prints text or JSON, and converts errors to exit codes (docs/errors.md).
 //
-// In:   argv, ERAFT_* variables, a configuration file. Out: text or JSON, and an exit code (docs/errors.md).
-// Not:  any behaviour of the store: what a command does is a call to Client, or to ReplicaNode and Server.
-// May import: everything below; serve alone loads the addon, and only when it runs.
-// Start at program.ts, then commands/: they are loaded when it is known how V8 is to run them.
+// This module implements no store behaviour: each command calls `Client`, or `KvNode` and `Server`. It may import any
+// other module. The native addon is loaded lazily, only by the commands that need it.
+//
+// Start reading at program.ts, then commands/. They are imported dynamically, after the V8 flags have been set.
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { ExitCode } from './exit.js';
 import { ignoreHangUp } from './hang-up.js';
 import { prepareV8 } from './serve/v8.js';
 
-/** A finished command waits so long for somebody to read what it wrote to standard error. */
+/** After a command finishes, the process waits at most this long for its pending stderr output to be read. */
 const LAST_WORDS_MS = 2_000;
 
-/** Runs one command line, without the name of the program. */
+/** Runs one command. `argv` excludes the program name. */
 export async function main(argv: readonly string[]): Promise<ExitCode> {
   ignoreHangUp();
-  process.umask(0o077); // whatever a command writes holds data or keys
+  process.umask(0o077); // files that commands create contain data or private keys
   if (argv[0] === 'serve') prepareV8();
   const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
-  // Without a listener, output that cannot be written would end us with a stack trace. `write` tells those who need to know.
+  // Without a listener, a failed write would crash the process with a stack trace. `write` reports the failure to its
+  // caller instead.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
   return runProgram(argv, PROCESS_IO);
 }

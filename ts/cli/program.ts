@@ -1,4 +1,4 @@
-// The command line as commander sees it: every command, its flags and its help.
+// Builds the commander program with all commands, flags and help text, and runs it.
 
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
@@ -24,9 +24,9 @@ import { type Action, EXIT, type ExitCode, exitCodeOf, renderError } from './exi
 import type { Io } from './io.js';
 
 const AFTER_HELP = `
-Write options before the key or after the value. A key or value may look like an option.
-Exit codes: 0 done, 1 failure, 2 usage, 3 data folder or environment, 4 not found, 5 outcome unknown.
-Commands connect to --endpoints, to ERAFT_ENDPOINTS, or to a cluster on this machine.`;
+Put options before the key or after the value. A key or value may look like an option.
+Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment, 4 not found, 5 outcome unknown.
+Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
 export function buildProgram(io: Io, run: (action: Action) => void): Command {
   const program = new Command('eraft')
@@ -34,13 +34,13 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
     .version(VERSION, '-V, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
     .addHelpText('after', AFTER_HELP)
-    .showHelpAfterError('(--help lists what there is)')
+    .showHelpAfterError('(run with --help for usage)')
     .configureOutput({
       writeOut: (text) => void io.stdout.write(text),
       writeErr: (text) => void io.stderr.write(text),
       outputError: (text, out) => out(text.replace(/^error: /, 'eraft: ')),
     })
-    .enablePositionalOptions() // what follows the name of a command is the command's
+    .enablePositionalOptions() // options after a command name belong to that command
     .exitOverride();
   addServe(program, io, run);
   addCluster(program, io, run);
@@ -63,7 +63,7 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
   return program;
 }
 
-/** What all commands have in common, those below others too. */
+/** Applies the shared settings to all commands and subcommands, recursively. */
 function settleCommands(parent: Command): void {
   for (const command of parent.commands) {
     command.exitOverride().copyInheritedSettings(parent).helpOption('-h, --help', 'print this help');
@@ -71,7 +71,7 @@ function settleCommands(parent: Command): void {
   }
 }
 
-/** Runs one command line. Never throws; whatever goes wrong is written to standard error. */
+/** Runs one command line and returns its exit code. Never throws: errors are written to stderr. */
 export async function runProgram(argv: readonly string[], io: Io): Promise<ExitCode> {
   let action: Action | undefined;
   const program = buildProgram(io, (chosen) => {
@@ -86,7 +86,7 @@ export async function runProgram(argv: readonly string[], io: Io): Promise<ExitC
     return action === undefined ? EXIT.usage : await action();
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    io.stderr.write(renderError(error)); // not waited for: nobody may be reading
+    io.stderr.write(renderError(error)); // not awaited, because stderr may have no reader
     return exitCodeOf(error);
   }
 }

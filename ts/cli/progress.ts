@@ -1,20 +1,27 @@
-// A change that may take long, as a command waits for it: on a terminal one line tells how far it is, elsewhere one word that it goes on.
+// Runs a cluster change that may take a long time. On a terminal it shows a live progress line; otherwise it prints a
+// single notice that it is still waiting.
 import { EraftError } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
 import { type ClientFlags, withClient } from './commands/shared.js';
 import { type Io, write } from './io.js';
 
-/** Of a change: a node that is to have a shard gets all its data first. */
+/**
+ * The default timeout of a cluster change. It is long because a node must receive all data of a shard before the shard
+ * can move to it.
+ */
 export const PATIENCE_MS = 60_000;
 
 const LOOK_MS = 500;
 const WAITING_AFTER_MS = 3_000;
-const WAITING = 'eraft: still waiting. ^C ends that; a change that has begun may still be made: see eraft status\n';
-const AGAIN = '  do:   run eraft status to see how far it is, or the same command again: what is done stays done';
+const WAITING = 'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
+const AGAIN = '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
 const CLEAR_LINE = '\r\x1b[K';
 
-/** Asks until there is an answer. Without `--timeout`, shards that are on their way have all the time that they need. */
+/**
+ * Connects and runs `change`. Unless the user set a timeout, it retries after each timeout for as long as shards are
+ * still moving.
+ */
 export function patiently<R>(
   flags: ClientFlags,
   io: Io,
@@ -64,5 +71,5 @@ function movesOf({ shards }: Configuration): readonly string[] {
 
 function progressOf(now: Configuration): string {
   const moves = movesOf(now);
-  return moves.length === 0 ? 'waiting for the cluster' : `on its way: ${moves.join('; ')}`;
+  return moves.length === 0 ? 'waiting for the cluster' : `moving ${moves.join('; ')}`;
 }

@@ -1,13 +1,13 @@
-// Tokens, as commands and replicas are given them.
+// Reads tokens from options or files, for client commands and for `eraft serve`.
 import { readFileSync } from 'node:fs';
 import { checkedToken } from '../base/token.js';
 import { UsageError } from './exit.js';
 
 /**
- * The token that is given as it is, or in a file.
+ * Returns the token, given either directly or in a file. Returns undefined if neither is set.
  *
- * @param flag - of the first; that of the file ends with `-file`
- * @throws UsageError, EraftError ERAFT_CONFIG
+ * @param flag - The flag that takes the token itself, for error messages. The file flag is `flag` plus `-file`.
+ * @throws UsageError, or EraftError ERAFT_CONFIG for an invalid token.
  */
 export function secretOf(
   flag: string,
@@ -17,17 +17,17 @@ export function secretOf(
 ): string | undefined {
   if (file === undefined) return token === undefined ? undefined : checkedToken(token, flag, lengthMin);
   if (token !== undefined)
-    throw new UsageError(`${flag} and ${flag}-file together`, 'there can be only one token', 'remove one of them');
+    throw new UsageError(`${flag} and ${flag}-file cannot be combined`, 'both specify the token', 'remove one of them');
   return checkedToken(read(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
 }
 
-/** The path is not told: it may be the token itself. */
+/** The error omits the path, in case the user passed the token itself by mistake. */
 function read(flag: string, file: string): string {
   try {
     return readFileSync(file, 'utf8');
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    const why = code === 'ENOENT' ? 'there is no such file' : `the system says ${code}`;
-    throw new UsageError(`cannot read the file of ${flag}-file`, why, 'name a readable file');
+    const why = code === 'ENOENT' ? 'the file does not exist' : `reading it failed with ${code}`;
+    throw new UsageError(`cannot read the file given by ${flag}-file`, why, 'specify a readable file');
   }
 }

@@ -1,4 +1,4 @@
-// Shards as people read them: in `eraft status` and `eraft shard`.
+// Formats the shard table of `eraft status` and `eraft shard`.
 
 import type { JsonBytes } from '../base/bytes.js';
 import { originText } from '../doctor/splits.js';
@@ -8,10 +8,12 @@ import type { ShardStatus } from '../proto/status.js';
 import { amount, tableOf } from './io.js';
 
 const KEY_LENGTH_MAX = 32;
-/** Text that shows what it is: no spaces at its ends, no control characters, no quotes. */
+/**
+ * Matches text that can be printed without quotes: it has no leading or trailing space, control characters or quotes.
+ */
 const PLAIN = /^[^\s"\p{C}]([^"\p{C}]*[^\s"\p{C}])?$/u;
 
-/** A key in a table: plain text as it is, other text in quotes, other bytes in hexadecimal. */
+/** Formats a key for a table: simple text as it is, other text in quotes, and binary data in hexadecimal. */
 export function readableKey(key: JsonBytes): string {
   if (typeof key !== 'string') return shortened(`0x${Buffer.from(key.base64, 'base64').toString('hex')}`);
   if (key === '') return '(first)';
@@ -22,27 +24,27 @@ function shortened(text: string): string {
   return text.length <= KEY_LENGTH_MAX ? text : `${text.slice(0, KEY_LENGTH_MAX - 1)}…`;
 }
 
-/** Can it do nothing, as a majority of its nodes is among those that are away? */
+/** Returns true if at least half of the shard's nodes are unreachable. */
 export function isUnusable({ nodes }: ShardStatus, away: readonly number[]): boolean {
   return 2 * nodes.filter((node) => away.includes(node)).length >= nodes.length;
 }
 
 /**
- * @param isNow - false: an earlier configuration, of which nobody knows who led and how large it was
- * @param away - nodes that cannot be reached
+ * @param isCurrent - False for a past configuration, which has no leader or size information.
+ * @param unreachable - The ids of the unreachable nodes.
  */
 export function shardTable(shards: readonly ShardStatus[], isNow = true, away: readonly number[] = []): string[] {
-  const rows = [['shard', 'from key', 'nodes', ...(isNow ? ['leader', 'size'] : []), 'split', '']];
+  const rows = [['shard', 'start key', 'nodes', ...(isNow ? ['leader', 'size'] : []), 'split', '']];
   for (const shard of shards) {
     const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
     const missing = nodes.filter((node) => away.includes(node));
     const leads = leader === null || missing.includes(leader) ? 'NONE' : String(leader);
     const moments = isNow ? [leads, bytes === 0 ? '-' : amount(bytes)] : [];
     const remarks = [
-      missing.length === 0 ? '' : `${missing.join(' and ')} away${isUnusable(shard, away) ? ': CANNOT BE USED' : ''}`,
-      learners.length > 0 ? `${id === DEFAULT_GROUP ? 'copied' : 'going'} to ${learners.join(', ')}` : '',
-      pinned !== true ? '' : areSameNodes(nodes, wanted) ? 'stays there' : `wanted on ${wanted.join(', ')}`,
-      wantedLeader === null ? '' : `${wantedLeader} is to lead`,
+      missing.length === 0 ? '' : `${missing.join(' and ')} unreachable${isUnusable(shard, away) ? ': UNAVAILABLE' : ''}`,
+      learners.length > 0 ? `${id === DEFAULT_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',
+      pinned !== true ? '' : areSameNodes(nodes, wanted) ? 'pinned' : `pinned to ${wanted.join(', ')}`,
+      wantedLeader === null ? '' : `preferred leader ${wantedLeader}`,
     ];
     const remark = remarks.filter((each) => each !== '').join('; ');
     rows.push([

@@ -1,6 +1,6 @@
-// Latencies, counted in buckets whose width is at most a thousandth of what they hold.
+// A latency histogram in the style of HdrHistogram, with a relative error of at most 0.1%.
 
-/** Buckets of each power of two. */
+/** The number of buckets per power of two. */
 const STEPS = 1024;
 const STEP_BITS = 10;
 const VALUE_BITS_MAX = 42;
@@ -8,8 +8,8 @@ const VALUE_MAX = 2 ** VALUE_BITS_MAX - 1;
 const TWO_32 = 2 ** 32;
 
 /**
- * Values below `2 * STEPS` have a bucket each; above, each power of two has `STEPS`. Recording is an increment, and what a
- * percentile tells is the highest value of its bucket, never above the highest that was recorded.
+ * Each value below `2 * SUB_BUCKETS` has its own bucket. Above that, each power of two is divided into `SUB_BUCKETS`
+ * buckets. A percentile is reported as the upper bound of its bucket, capped at the largest recorded value.
  */
 export class Histogram {
   readonly #counts = new Float64Array((VALUE_BITS_MAX - STEP_BITS + 1) * STEPS);
@@ -18,7 +18,7 @@ export class Histogram {
   #min = VALUE_MAX;
   #max = 0;
 
-  /** @param value - taken as the nearest whole number that is not negative and below 2^42 */
+  /** @param value - Rounded to an integer and clamped to [0, 2^42). */
   record(value: number): void {
     const whole = Math.min(VALUE_MAX, Math.max(0, Math.round(value)));
     const bucket = bucketOf(whole);
@@ -33,7 +33,7 @@ export class Histogram {
     return this.#count;
   }
 
-  /** Of nothing: the greatest value there is. */
+  /** `VALUE_MAX` if the histogram is empty. */
   get min(): number {
     return this.#min;
   }
@@ -46,7 +46,10 @@ export class Histogram {
     return this.#sum / this.#count;
   }
 
-  /** @param percent - above 0, up to 100. @returns 0 when nothing was recorded */
+  /**
+   * @param percent - In the range (0, 100].
+   * @returns 0 if the histogram is empty.
+   */
   percentile(percent: number): number {
     let left = Math.ceil((this.#count * percent) / 100);
     if (left === 0) return 0;

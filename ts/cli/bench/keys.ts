@@ -1,4 +1,4 @@
-// Keys, values and chance of a load: the same seed gives the same sequence.
+// Generates the keys and values of a benchmark. The same seed produces the same sequence.
 import type { BenchPlan, Distribution } from './plan.js';
 
 const ZERO = 0x30;
@@ -22,7 +22,7 @@ function zipf(count: number, random: () => number): () => number {
   };
 }
 
-/** Indexes of keys, in [0, count). */
+/** Returns a generator of key indexes in [0, count). */
 export function keyIndexes(distribution: Distribution, count: number, random: () => number): () => number {
   if (distribution === 'zipf') return zipf(count, random);
   if (distribution === 'uniform') return () => Math.floor(random() * count);
@@ -34,20 +34,26 @@ export function keyIndexes(distribution: Distribution, count: number, random: ()
   };
 }
 
-/** With `spread`, keys begin with these in turn: shards of one size get equal parts of the load. */
+/** With `spread`, keys cycle through these first characters, so that evenly split shards receive equal load. */
 const FIRST = '0123456789abcdefghijklmnopqrstuvwxyz';
 
-/** A key of exactly `bytes` bytes: digits, so that neighbours in number are neighbours in order, unless they are spread. */
+/**
+ * Returns the index as a zero-padded decimal key of exactly `bytes` bytes, so keys sort in index order. With `spread`,
+ * the first character is replaced by one of `SPREAD_PREFIXES`.
+ */
 export function keyAt(index: number, bytes: number, spread = false): string {
   const key = String(index).padStart(bytes, '0');
   return spread ? `${FIRST[index % FIRST.length]}${key.slice(1)}` : key;
 }
 
-/** The same key as bytes, in one buffer: whoever takes a key copies it before the call returns. */
+/**
+ * Encodes the same keys as `keyAt` into one reused buffer. This is safe because the client copies a key before its call
+ * returns.
+ */
 export class KeyBytes {
   readonly #bytes: Uint8Array;
   readonly #spread: boolean;
-  /** Digits written last; what is before them is zeros. */
+  /** The number of digits of the previous index. All bytes before those digits are padding. */
   #digits = 0;
 
   constructor(bytes: number, spread = false) {
@@ -55,7 +61,7 @@ export class KeyBytes {
     this.#spread = spread;
   }
 
-  /** Valid until the next call. */
+  /** The returned buffer is valid until the next call. */
   of(index: number): Uint8Array {
     const bytes = this.#bytes;
     let at = bytes.length;
@@ -68,7 +74,9 @@ export class KeyBytes {
   }
 }
 
-/** Bytes that do not compress, made once: what is measured is the store, not the making of values. */
+/**
+ * Returns an incompressible value. Callers create it once, so that generating values does not affect the measurement.
+ */
 export function someValue(plan: BenchPlan, random: () => number): Uint8Array {
   return Uint8Array.from({ length: plan.valueBytes }, () => Math.floor(random() * 256));
 }

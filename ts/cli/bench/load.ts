@@ -1,4 +1,5 @@
-// The loops that make load. Closed: an answer starts the next operation. Open: a schedule does, whatever the answers do.
+// Generates benchmark load. In a closed loop, each response triggers the next operation. In an open loop, operations
+// start on a fixed schedule, independent of the responses.
 import { seededRandom } from '../../base/random.js';
 import type { KeyValue, ReadOptions } from '../../client/key-value.js';
 import { KeyBytes, keyAt, keyIndexes, someValue } from './keys.js';
@@ -8,22 +9,21 @@ import type { Kind, Recorder } from './recorder.js';
 
 const FILL_IN_FLIGHT = 1_000;
 
-/** A closed loop would turn at full speed while nothing can be reached. */
+/** Without this pause, a closed loop would spin while the cluster is unreachable. */
 const PAUSE_AFTER_ERROR_MS = 10;
 
-/** Open loop: what is due within so long begins together. */
+/** In an open loop, all operations that are due within this interval start together. */
 const BURST_MS = 0.25;
-/** Open loop: however rare the operations are, the schedule is looked at so often. */
+/** In an open loop, the schedule is checked at least this often, even at a low rate. */
 const ALARM_MS_MAX = 10;
-/** How soon the end of a load is noticed. */
+/** How often the open loop checks whether it was stopped. */
 const STOP_MS = 5;
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Nanoseconds. */
 const now = (): number => performance.now() * 1e6;
 
-/** Writes every key once. @returns how many */
+/** Writes every key once, and returns the number of keys written. */
 export async function fill(
   plan: BenchPlan,
   clients: readonly Pick<KeyValue, 'put'>[],
@@ -45,11 +45,11 @@ export async function fill(
 
 function pick<T>(list: readonly T[], i: number): T {
   const found = list[i % list.length];
-  if (found === undefined) throw new RangeError('an empty list');
+  if (found === undefined) throw new RangeError('cannot pick from an empty list');
   return found;
 }
 
-/** Makes load on the clients until told to stop. */
+/** Sends operations through the clients until `stop` is called. */
 export class Load {
   readonly #plan: BenchPlan;
   readonly #clients: readonly KeyValue[];
@@ -61,7 +61,7 @@ export class Load {
   #recorder: Recorder;
   #stopped = false;
   #outstanding = 0;
-  /** Open loop: operations that are due and wait for one of the others to be answered. */
+  /** In an open loop, the number of operations that are due but cannot start because the in-flight limit is reached. */
   #behind = 0;
   #behindMax = 0;
 
@@ -76,7 +76,7 @@ export class Load {
     this.#value = someValue(plan, this.#random);
   }
 
-  /** From now on results go here: the warm-up is over. Operations under way count where they end. */
+  /** Switches to a new recorder at the end of the warm-up. Operations that are in flight are counted by the new one. */
   recordTo(recorder: Recorder): void {
     this.#recorder = recorder;
     this.#behindMax = 0;
@@ -86,7 +86,7 @@ export class Load {
     return this.#behindMax;
   }
 
-  /** Resolves when stopped and every answer is there. */
+  /** Resolves after `stop`, once all operations in flight have completed. */
   async run(): Promise<void> {
     const capacity = this.#plan.connections * this.#plan.inFlight;
     if (this.#plan.rate > 0) await this.#openLoop(capacity);
@@ -97,7 +97,7 @@ export class Load {
     this.#stopped = true;
   }
 
-  /** One clock reading is the end of an operation and the beginning of the next. */
+  /** The end time of one operation is reused as the start time of the next, which saves a clock reading. */
   async #closedLoop(client: KeyValue): Promise<void> {
     let begun = now();
     while (!this.#stopped) {
@@ -115,16 +115,16 @@ export class Load {
   }
 
   /**
-   * Claim: no coordinated omission: a slow answer does not hide the operations that should have begun meanwhile.
-   * Why:   operation n is due at start + n / rate and its latency counts from there, however late it begins. Where that would
-   *        be many in a millisecond, those of `BURST_MS` are due together.
+   * Claim:   there is no coordinated omission: a slow response does not hide the operations that it delayed.
+   * Why:     operation n is due at start + n / rate, and its latency is measured from that time, however late it
+   *          starts. At high rates, all operations within `BURST_MS` share one due time.
    */
   async #openLoop(capacity: number): Promise<void> {
     const { rate } = this.#plan;
     const burst = Math.ceil((rate * BURST_MS) / 1_000);
     const burstNs = (burst * 1e9) / rate;
     let start = now();
-    let due = 0; // operations that have been started or wait
+    let due = 0; // includes the operations that have already started
     let begun = 0;
     const begin = (): void => {
       while (!this.#stopped && begun < due && this.#outstanding < capacity) {
@@ -142,7 +142,7 @@ export class Load {
     start = pacer.startMs * 1e6;
     while (!this.#stopped) await pause(STOP_MS);
     await pacer.stop();
-    // What has not begun by now is told as `behindMax`, and left.
+    // Operations that have not started by now are dropped. They are reported only through `backlogMax`.
     while (this.#outstanding > 0) await pause(STOP_MS);
   }
 

@@ -1,10 +1,13 @@
-// The thread of pacer.ts.
+// The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread.
 import { parentPort, workerData } from 'node:worker_threads';
 import { CELL, type PacerData } from './pacer.js';
 
 const { cells, everyMs } = workerData as PacerData;
 
-/** @param start - of the schedule. This thread hears of it later; counting from then would make every alarm late */
+/**
+ * @param start - The start of the schedule, from `process.hrtime`. The message arrives later than that, so counting
+ *   from its arrival would delay every tick.
+ */
 function run(start: bigint): void {
   const sinceMs = Number(process.hrtime.bigint() - start) / 1e6;
   for (let next = performance.now() - sinceMs + everyMs; ; next += everyMs) {

@@ -1,19 +1,22 @@
-// An alarm clock for a schedule. Timers of the event loop are a millisecond coarse, and an event loop that looks at the clock
-// all the time takes a core from what it measures: so a thread sleeps, and wakes the event loop.
+// A high-resolution interval timer for the open-loop benchmark. Event-loop timers have a resolution of 1 ms, and
+// polling the clock would take a core from the system under test. So a worker thread sleeps and wakes the event loop.
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 
-/** What the thread is given. `cells`: see CELL. */
+/** The data passed to the worker thread. `cells` is shared memory, indexed by `CELL`. */
 export interface PacerData {
   readonly cells: Int32Array;
   readonly everyMs: number;
 }
 
-/** `stopped` ends the thread; `ringing` is set while an alarm was not heard: a busy loop gets one, not all that it missed. */
+/**
+ * Indexes of the shared flags. `stopped` ends the thread. `tickPending` is set until the main thread handles a tick, so
+ * a busy event loop receives one tick instead of all that it missed.
+ */
 export const CELL = { stopped: 0, ringing: 1 } as const;
 
 export class Pacer {
-  /** By `performance.now()`. */
+  /** The start of the schedule, on the `performance.now()` clock. */
   readonly startMs = performance.now();
   readonly #worker: Worker;
   readonly #cells: Int32Array;
@@ -21,19 +24,18 @@ export class Pacer {
   private constructor(worker: Worker, cells: Int32Array) {
     this.#worker = worker;
     this.#cells = cells;
-    worker.postMessage(process.hrtime.bigint()); // the clock that threads have in common
+    worker.postMessage(process.hrtime.bigint()); // hrtime is the same in all threads
   }
 
   /**
-   * Calls `onAlarm` every `everyMs` milliseconds, counted from `startMs`, until `stop`.
-   *
-   * Late by some hundredth of a millisecond, as a rule.
+   * Calls `onTick` every `intervalMs` milliseconds, counted from `startMs`, until `stop` is called. A tick is typically
+   * late by a few tens of microseconds.
    */
   static async start(everyMs: number, onAlarm: () => void): Promise<Pacer> {
     const cells = new Int32Array(new SharedArrayBuffer(8));
     const workerData: PacerData = { cells, everyMs };
     const worker = new Worker(new URL('./pacer-thread.js', import.meta.url), { workerData });
-    await once(worker, 'message'); // it is there
+    await once(worker, 'message'); // wait until the worker is ready
     worker.on('message', () => {
       Atomics.store(cells, CELL.ringing, 0);
       onAlarm();

@@ -1,4 +1,4 @@
-// What a load is: the options of `eraft bench`, checked.
+// The validated options of `eraft bench`.
 export const WORKLOADS = ['put', 'get', 'mixed'] as const;
 export type Workload = (typeof WORKLOADS)[number];
 export const DISTRIBUTIONS = ['uniform', 'zipf', 'sequential'] as const;
@@ -9,9 +9,12 @@ export interface BenchPlan {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly connections: number;
-  /** Operations in flight of each connection: in an open loop the most that there may be. */
+  /** The number of operations in flight per connection. In an open loop, this is an upper limit. */
   readonly inFlight: number;
-  /** Operations a second of all connections together; 0: closed loop, each answer starts the next operation. */
+  /**
+   * Operations per second, across all connections. Zero selects a closed loop, in which each response triggers the next
+   * operation.
+   */
   readonly rate: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
@@ -19,12 +22,12 @@ export interface BenchPlan {
   readonly keyBytes: number;
   readonly valueBytes: number;
   readonly distribution: Distribution;
-  /** Keys begin with all digits and small letters, not with zeros. */
+  /** If true, the first character of the keys cycles through all digits and lower-case letters. */
   readonly spread?: boolean;
-  /** Of a mixed load: how many of 100 operations are reads. */
+  /** The percentage of reads in the `mixed` workload. */
   readonly readPercent: number;
   readonly consistency: 'linearizable' | 'stale';
-  /** Writes every key once before a load that reads. */
+  /** If true, every key is written once before a workload that reads. */
   readonly fill: boolean;
   readonly seed: number;
 }

@@ -1,4 +1,4 @@
-// What a load counts: latencies by kind of operation, errors by code.
+// Records the results of a benchmark: latencies by operation kind, and error counts by code.
 import { EraftError } from '../../base/errors.js';
 import { Histogram } from './histogram.js';
 
@@ -39,7 +39,7 @@ export class Recorder {
   #recent = new Histogram();
   #failed = 0;
 
-  /** @param ns - from the intended start of the operation to its answer */
+  /** @param ns - The time from the operation's scheduled start to its response. */
   done(kind: Kind, ns: number): void {
     this.#histograms[kind].record(ns);
     this.#recent.record(ns);
@@ -59,7 +59,7 @@ export class Recorder {
     return this.#failed;
   }
 
-  /** Since the last call: for the live line. */
+  /** Returns the statistics since the previous call, for the progress line, and resets them. */
   takeRecent(): { readonly operations: number; readonly p50Us: number; readonly p99Us: number } {
     const recent = this.#recent;
     this.#recent = new Histogram();

@@ -1,14 +1,14 @@
-// The result of a load, for people and for programs.
+// Builds the result of a benchmark, and formats it as text.
 import type { BenchPlan } from './plan.js';
 import type { Kind, Recorder } from './recorder.js';
 
-/** When something was measured, without filling and warm-up, and what it cost here. */
+/** The measured period, which excludes the prefill and the warm-up, and the CPU time that the client used in it. */
 export interface Interval {
   readonly seconds: number;
-  /** ISO 8601. */
+  /** An ISO 8601 timestamp. */
   readonly startedAt: string;
   readonly endedAt: string;
-  /** User and system time of this process. The servers have theirs: `/proc`, or their metrics. */
+  /** User and system CPU time of this process only. For the servers' CPU time, use `/proc` or their metrics. */
   readonly cpuMicros: number;
 }
 
@@ -17,13 +17,13 @@ export interface BenchResult extends Interval {
   readonly operations: number;
   readonly perSecond: number;
   readonly kinds: ReturnType<Recorder['summary']>['kinds'];
-  /** Error code to how often. Errors are not in the latencies. */
+  /** The number of errors by error code. Failed operations are not included in the latencies. */
   readonly errors: Readonly<Record<string, number>>;
-  /** Open loop: the most operations that were due and could not begin, because too many were unanswered. */
+  /** In an open loop, the largest number of operations that were due but were held back by the in-flight limit. */
   readonly behindMax: number;
 }
 
-/** Begins an interval. @returns a function that tells it as it is by then */
+/** Starts a measurement. Returns a function that reports the interval from now until it is called. */
 export function startInterval(): () => Interval {
   const startedAt = new Date().toISOString();
   const started = process.hrtime.bigint();
@@ -58,7 +58,7 @@ export function duration(us: number): string {
 
 export function renderResult(result: BenchResult): string {
   const { plan } = result;
-  const loop = plan.rate > 0 ? `open loop, ${count.format(plan.rate)}/s asked for` : 'closed loop';
+  const loop = plan.rate > 0 ? `open loop, target ${count.format(plan.rate)}/s` : 'closed loop';
   const lines = [
     `${plan.workload}, ${loop}: ${plan.connections} connections, ${plan.inFlight} in flight each, keys of ${plan.keyBytes} B, values of ${plan.valueBytes} B`,
     `${count.format(result.operations)} operations in ${result.seconds.toFixed(1)} s: ${count.format(result.perSecond)}/s`,
@@ -75,7 +75,7 @@ export function renderResult(result: BenchResult): string {
   }
   if (result.behindMax > 0)
     lines.push(
-      `the schedule was missed: up to ${count.format(result.behindMax)} operations had to wait for their turn (counted in the latencies)`,
+      `fell behind schedule: up to ${count.format(result.behindMax)} operations were queued by the in-flight limit (latencies include the wait)`,
     );
   const errors = Object.entries(result.errors).map(([code, times]) => `${code} ${count.format(times)}`);
   lines.push(errors.length === 0 ? 'no errors' : `errors: ${errors.join(', ')}`);

@@ -1,4 +1,4 @@
-// One run of the load tool: connect, fill, warm up, measure, tell.
+// One run of `eraft bench`: connect, prefill the keys, warm up and measure.
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client, type ClientOptions } from '../../client/client.js';
 import type { Io } from '../io.js';
@@ -7,7 +7,7 @@ import type { BenchPlan } from './plan.js';
 import { Recorder } from './recorder.js';
 import { type BenchResult, duration, resultOf, startInterval } from './report.js';
 
-/** The live line: every second on a terminal, every ten elsewhere. */
+/** The progress line on stderr. It is updated every second on a terminal, and printed every ten seconds otherwise. */
 class Live {
   readonly #io: Io;
   readonly #everyMs: number;
@@ -32,7 +32,7 @@ class Live {
   }
 }
 
-/** Ends early at Ctrl-C, with the result so far. */
+/** Runs the benchmark. Ctrl-C ends it early, and the result so far is returned. */
 export async function runBench(
   plan: BenchPlan,
   io: Io,

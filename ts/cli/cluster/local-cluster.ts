@@ -1,4 +1,4 @@
-// Some nodes on this machine: started together, shown, ended together.
+// Runs a local development cluster: starts one process per node, supervises them, and stops them together.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
@@ -18,23 +18,25 @@ const PATIENCE_MS = 10_000;
 
 export interface ClusterPlan {
   readonly dataDir: string;
-  /** undefined: as many as there are data of. */
+  /**
+   * The number of nodes. If undefined, the size of the cluster in `dataDir` is used, or the default for a new cluster.
+   */
   readonly nodes: number | undefined;
-  /** At least so many. */
+  /** The number of shards to create, if the store has not been split yet. */
   readonly shards: number;
-  /** 0: free ports. */
+  /** The first of the consecutive client ports. Zero lets the system choose free ports. */
   readonly clientPortBase: number;
   readonly peerPortBase: number;
-  /** undefined: no Redis protocol. */
+  /** Undefined disables the Redis protocol. */
   readonly redisPortBase: number | undefined;
   readonly logLevel: string;
 }
 
-/** Why the cluster stops: a signal, or the exit code of a replica that could not start. */
+/** The reason for stopping the cluster: a signal, or the exit code of a node that failed to start. */
 type End = { readonly signal: string } | { readonly refused: ExitCode };
 
 export async function runCluster(plan: ClusterPlan, io: Io): Promise<ExitCode> {
-  const log = openLogWriter((lines) => `eraft: ${lines} lines were dropped here: nobody read them\n`);
+  const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
   const say = (text: string): void => log.write(`${text}\n`);
   let end: (end: End) => void = () => undefined;
   const ended = new Promise<End>((resolve) => {
@@ -46,9 +48,9 @@ export async function runCluster(plan: ClusterPlan, io: Io): Promise<ExitCode> {
     (each) =>
       new SupervisedReplica(each, io.environment, {
         line: (id, text) => say(`node ${id} | ${text}`),
-        restart: (id, how, inMs) => say(`eraft: node ${id} has ended (${how}); restarting it in ${inMs} ms`),
+        restart: (id, how, inMs) => say(`eraft: node ${id} exited (${how}); restarting it in ${inMs} ms`),
         refused: (id, exitCode) => {
-          say(`eraft: node ${id} cannot run (exit ${exitCode}); see its message above`);
+          say(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
           end({ refused: exitCode as ExitCode });
         },
       }),
@@ -81,7 +83,9 @@ export async function runCluster(plan: ClusterPlan, io: Io): Promise<ExitCode> {
   return inOrder.every(Boolean) ? EXIT.ok : EXIT.failure;
 }
 
-/** Ctrl-C comes from the terminal and, forwarded, from npm: the first one counts, all others are heard and ignored. */
+/**
+ * Only the first signal has an effect, because one Ctrl-C can arrive twice: from the terminal, and forwarded by npm.
+ */
 function listenForSignals(say: (text: string) => void, stop: (signal: string) => void): void {
   let stopping = false;
   for (const signal of stopSignals()) {
@@ -102,7 +106,7 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
   let redisPorts: number[] = [];
   try {
     mkdirSync(plan.dataDir, { recursive: true });
-    const free = await choosePorts(0, 3 * nodes); // together: apart they may well meet
+    const free = await choosePorts(0, 3 * nodes); // one call, because separate calls could return duplicates
     const chosen = {
       client: free.slice(0, nodes),
       peer: free.slice(nodes, 2 * nodes),
@@ -114,7 +118,7 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
     if (plan.redisPortBase !== undefined)
       redisPorts = plan.redisPortBase === 0 ? chosen.redis : await choosePorts(plan.redisPortBase, nodes);
   } catch (error) {
-    throw new EraftError('ERAFT_IO', `cannot use the data folder ${plan.dataDir}`, { cause: error });
+    throw new EraftError('ERAFT_IO', `cannot use the data directory ${plan.dataDir}`, { cause: error });
   }
   const peers = peerPorts.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   return clientPorts.map((clientPort, i) => ({
@@ -128,42 +132,42 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
   }));
 }
 
-/** @throws UsageError when there cannot be so many */
+/** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */
 function nodesOf(plan: ClusterPlan, known: number | undefined): number {
   const { dataDir, clientPortBase, peerPortBase, nodes = known ?? NODES_DEFAULT } = plan;
   if (known !== undefined && known !== nodes) {
-    const advice = `leave out --nodes, or name an empty folder with --data-dir`;
-    throw new UsageError(`${nodes} nodes`, `${dataDir} has the data of a cluster of ${known}`, advice);
+    const advice = `omit --nodes, or specify an empty directory with --data-dir`;
+    throw new UsageError(`cannot start ${nodes} nodes`, `${dataDir} contains the data of a cluster of ${known} nodes`, advice);
   }
   if (clientPortBase !== 0 && peerPortBase !== 0 && Math.abs(clientPortBase - peerPortBase) < nodes) {
     throw new UsageError(
-      'the ports for clients and for peers overlap',
-      `each of the two uses ${nodes} ports in a row`,
-      `choose bases that are at least ${nodes} apart`,
+      'the client and peer port ranges overlap',
+      `each range has ${nodes} consecutive ports`,
+      `choose base ports that are at least ${nodes} apart`,
     );
   }
   return nodes;
 }
 
-/** Ports that the system chose are chosen once: what clients were told stays true after a restart. */
+/** Stores the ports that the system chose, so that the nodes keep their addresses after a restart. */
 const PORTS_FILE = 'ports.json';
 
 function readPorts(dataDir: string): { readonly client: number[]; readonly peer: number[] } | undefined {
   try {
     return JSON.parse(readFileSync(join(dataDir, PORTS_FILE), 'utf8')) as { client: number[]; peer: number[] };
   } catch {
-    return undefined; // not there yet
+    return undefined; // first start: the file does not exist yet
   }
 }
 
-/** Written once they have proven to be usable. */
+/** Called only after the nodes have started, which shows that the ports are usable. */
 function rememberPorts(dataDir: string, plans: readonly ReplicaPlan[]): void {
   const ports = { client: plans.map(({ clientPort }) => clientPort), peer: plans.map(({ peerPort }) => peerPort) };
   const redis = plans[0]?.redisPort && plans.map(({ redisPort }) => redisPort);
   writeFileSync(join(dataDir, PORTS_FILE), `${JSON.stringify({ ...ports, redis })}\n`);
 }
 
-/** Asks until a leader is known; says so when it takes long. undefined: given up. */
+/** Polls until a leader is known, and prints a notice if that takes long. Returns undefined if cancelled. */
 async function waitForLeader(
   token: string | undefined,
   plans: readonly ReplicaPlan[],
@@ -192,7 +196,8 @@ async function askForLeader(endpoints: readonly string[], token: string | undefi
       await client.close({ timeoutMs: 1 });
     }
   } catch (error) {
-    if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null; // not up yet
+    // the nodes are still starting
+    if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null;
     throw error;
   }
 }
@@ -214,13 +219,13 @@ function welcome(plan: ClusterPlan, plans: readonly ReplicaPlan[], leader: numbe
 eraft: ${plans.length} nodes are running${shards === 1 ? '' : ` with ${shards} shards`}, node ${leader} is the leader
 ${lines.join('\n')}
 
-See it in a browser: http://${endpoints[0]}/
+Web console: http://${endpoints[0]}/
 
 Try, in another terminal:
   npx eraft put greeting hello${where}
   npx eraft get greeting${where}
   npx eraft status${where}
 
-Ctrl-C stops all of them; the data is kept in ${plan.dataDir}
+Ctrl-C stops all nodes; the data is kept in ${plan.dataDir}
 `;
 }

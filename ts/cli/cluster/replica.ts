@@ -1,15 +1,15 @@
-// One replica process of a local cluster: started, watched, started again with back-off when it dies.
+// Supervises one node process of a local cluster, and restarts it with backoff when it exits.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 
 const MAIN = fileURLToPath(new URL('../main.js', import.meta.url));
-/** What a supervised replica prints to standard output when it serves. Its log is on standard error. */
+/** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
 export const SERVING = 'serving';
 const BACKOFF_MS_MIN = 500;
 const BACKOFF_MS_MAX = 15_000;
-/** A replica that has lived so long starts again with the shortest back-off. */
+/** The backoff is reset for a process that ran for at least this long. */
 const HEALTHY_MS = 30_000;
 const KILL_AFTER_MS = 35_000;
 
@@ -24,11 +24,11 @@ export interface ReplicaPlan {
 }
 
 export interface ReplicaEvents {
-  /** A line that it wrote to standard error. */
+  /** Called for each line that the node writes to stderr. */
   line(id: number, text: string): void;
-  /** It has died and will be started again after so long. */
+  /** Called when the process has exited and will be restarted after `delayMs`. */
   restart(id: number, how: string, inMs: number): void;
-  /** It ended before it ever served: starting it again would not help. */
+  /** Called when the process failed before it ever served. It is not restarted, because it would fail again. */
   refused(id: number, exitCode: number): void;
 }
 
@@ -42,9 +42,12 @@ export class SupervisedReplica {
   #stopping = false;
   #settled: Promise<void> = Promise.resolve();
   #tellServing: () => void = () => undefined;
-  /** It has served at least once, so its configuration and its folder are good: from now on an end is an accident. */
+  /**
+   * True once the node has served. Its configuration and data directory are then known to work, so any later exit leads
+   * to a restart.
+   */
   #proven = false;
-  /** Resolves when it serves for the first time. */
+  /** Resolves when the node serves for the first time. */
   readonly serving: Promise<void>;
 
   constructor(plan: ReplicaPlan, environment: Readonly<Record<string, string | undefined>>, events: ReplicaEvents) {
@@ -71,12 +74,12 @@ export class SupervisedReplica {
         ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
         ...['--log-level', logLevel, '--log-format', 'text'],
       ],
-      // Detached: Ctrl-C in the terminal reaches the supervisor alone, which ends the replicas in order. The pipe to
-      // standard input is what ends them when the supervisor dies, however it does.
+      // The child is detached so that Ctrl-C reaches only the supervisor, which then stops the nodes gracefully. If the
+      // supervisor dies, the stdin pipe closes, and that stops the node.
       { stdio: ['pipe', 'pipe', 'pipe'], detached: true, env: optionsLeftOut(this.#environment) },
     );
     this.#child = child;
-    child.stdin?.on('error', () => undefined); // it may die between two of our writes
+    child.stdin?.on('error', () => undefined); // ignore EPIPE: the child may have exited
     if (child.stdout !== null) createInterface({ input: child.stdout }).on('line', (text) => this.#heard(text));
     if (child.stderr !== null) {
       createInterface({ input: child.stderr }).on('line', (text) => this.#events.line(id, text));
@@ -106,7 +109,7 @@ export class SupervisedReplica {
     this.#timer = setTimeout(() => this.start(), wait);
   }
 
-  /** Ends it in order; kills it when that takes too long. @returns whether it ended by itself */
+  /** Stops the node gracefully, or kills it after `KILL_AFTER_MS`. Returns false if it had to be killed. */
   async stop(): Promise<boolean> {
     this.#stopping = true;
     clearTimeout(this.#timer);
@@ -124,7 +127,10 @@ export class SupervisedReplica {
   }
 }
 
-/** Options of `serve` in the environment would change all three alike; ports, folders and certificates cannot be shared. */
+/**
+ * Removes the `serve` options that must differ between nodes (ids, addresses, directories and certificates). Otherwise
+ * all nodes would inherit the same values.
+ */
 function optionsLeftOut(environment: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
   const own = new Set([
     'ERAFT_ID',

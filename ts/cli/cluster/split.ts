@@ -1,14 +1,15 @@
-// Divides the store of a local cluster into shards.
+// Splits the store of a local cluster into shards.
 import { Client } from '../../client/client.js';
 
 const PATIENCE_MS = 60_000;
 const SYMBOLS = 36;
 
 /**
- * Where to split a store whose keys are not known yet: into `shards` ranges, even for keys that begin with digits and small letters, as
- * names, paths, numbers and hexadecimal ids do. Divided by all printable characters, more than half of the shards would stay empty.
+ * Returns the split keys that divide an empty store into `shards` ranges. The ranges are even for keys that start with
+ * a digit or a lower-case letter, as most names and ids do. Dividing all printable characters evenly would leave more
+ * than half of the shards empty.
  *
- * @returns for 4: 9, i, r. With more than 36 shards, of two characters each
+ * @returns For example `['9', 'i', 'r']` for 4 shards. For more than 36 shards, each key has two characters.
  */
 export function splitPoints(shards: number): string[] {
   const length = shards <= SYMBOLS ? 1 : 2;
@@ -19,7 +20,10 @@ export function splitPoints(shards: number): string[] {
   );
 }
 
-/** Does nothing to a store that was split before: shards are never joined, so it could only get more than that. @returns how many it has */
+/**
+ * Splits the store into `count` shards, and returns the resulting number of shards. A store that is already split is
+ * left unchanged: shards are never merged, so further splits could exceed `count`.
+ */
 export async function splitStore(endpoints: readonly string[], count: number, token?: string): Promise<number> {
   const client = await Client.connect(endpoints, { timeoutMs: PATIENCE_MS, token });
   try {

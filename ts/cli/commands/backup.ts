@@ -1,4 +1,5 @@
-// eraft snapshot and eraft backup: have replicas make a snapshot, and take a copy of everything home.
+// `eraft snapshot` makes the nodes take a Raft snapshot and compact their logs. `eraft backup` downloads a copy of all
+// data.
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
@@ -16,9 +17,9 @@ interface SnapshotFlags extends ClientFlags {
 }
 
 function described({ replica, state, index, bytes, problem }: Compaction): string {
-  if (state === 'made') return `replica ${replica}: snapshot of index ${index}, ${bytes} bytes`;
-  if (state === 'failed') return `replica ${replica}: no snapshot was made: ${problem}`;
-  return `replica ${replica}: cannot be reached, nothing was done there`;
+  if (state === 'made') return `node ${replica}: snapshot at index ${index}, ${bytes} bytes`;
+  if (state === 'failed') return `node ${replica}: snapshot failed: ${problem}`;
+  return `node ${replica}: unreachable, no snapshot was taken`;
 }
 
 async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {
@@ -33,14 +34,14 @@ interface BackupFlags extends ClientFlags {
   readonly force?: boolean;
 }
 
-/** A backup that broke off is taken again, so often at most. */
+/** The maximum number of attempts at a backup that keeps being interrupted. */
 const ATTEMPTS_MAX = 5;
 
 async function backup(given: string, flags: BackupFlags, io: Io): Promise<ExitCode> {
   const target = targetOf(given, flags.force === true, io);
   if (target.kind === 'stream') {
     await withClient(flags, io, (client) => target.write(client.backup()));
-    await write(io.stderr, `eraft: written to ${target.name}; eraft inspect verifies a file of it\n`);
+    await write(io.stderr, `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`);
     return EXIT.ok;
   }
   try {
@@ -48,7 +49,7 @@ async function backup(given: string, flags: BackupFlags, io: Io): Promise<ExitCo
     const { inspectBackup } = await import('../../storage/files.js');
     const { snapshots, missing } = await inspectBackup(target.part);
     if (missing !== '')
-      throw new EraftError('ERAFT_DATA_DAMAGED', `what the replica has sent is incomplete: ${missing}`);
+      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missing}`);
     finish(target);
     await write(io.stdout, `${target.path}: ${factsOf(snapshots)}; verified\n`);
     return EXIT.ok;
@@ -64,7 +65,7 @@ function factsOf(shards: readonly InspectedSnapshot[]): string {
   return `${of}, revision ${revision}, ${keys} keys, ${bytes} bytes`;
 }
 
-/** From any replica; from another one when that goes away. */
+/** Downloads the backup from any node. If the transfer is interrupted, it starts over, possibly from another node. */
 async function download(client: Client, target: Target, io: Io): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     let begun = false;
@@ -79,25 +80,26 @@ async function download(client: Client, target: Target, io: Io): Promise<void> {
       return;
     } catch (error) {
       if (!EraftError.is(error) || !error.retryable || attempt === ATTEMPTS_MAX) throw error;
-      if (!begun && error.code !== 'ERAFT_SNAPSHOT_LOST') throw error; // whoever never answers is not asked for ever
-      io.stderr.write(`eraft: the backup broke off and begins again: ${error.message}\n`);
+      // Do not retry if no data arrived: the client has already waited for its full timeout.
+      if (!begun && error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
+      io.stderr.write(`eraft: the backup was interrupted and is restarting: ${error.message}\n`);
     }
   }
 }
 
 export function addBackup(program: Command, io: Io, run: (action: Action) => void): void {
   withClientFlags(
-    program.command('snapshot').description('have every replica make a snapshot and delete the log before it'),
+    program.command('snapshot').description('take a snapshot on every node and compact the log up to it'),
   )
     .option('--json', 'print JSON')
     .action((flags: SnapshotFlags) => run(() => snapshot(flags, io)));
   withClientFlags(
     program
       .command('backup')
-      .argument('<file>', "where to write it; '-' for standard output")
-      .description('save a copy of all data to a file, while the cluster runs'),
+      .argument('<file>', "the output file, or '-' for standard output")
+      .description('save a copy of all data of a running cluster to a file'),
   )
-    .option('-f, --force', 'replace the file if it exists')
-    .addHelpText('after', '\n--timeout is how long the cluster may be silent, not how long the backup may take.')
+    .option('-f, --force', 'overwrite the file if it exists')
+    .addHelpText('after', '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.')
     .action((file: string, flags: BackupFlags) => run(() => backup(file, flags, io)));
 }

@@ -1,4 +1,4 @@
-// eraft bench: the load tool.
+// `eraft bench`: the load generator.
 import { Argument, type Command } from 'commander';
 import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workload } from '../bench/plan.js';
 import type { Action } from '../exit.js';
@@ -28,9 +28,9 @@ function oneOf<T extends string>(name: string, given: string, names: readonly T[
   const found = names.find((each) => each === given);
   if (found !== undefined) return found;
   throw new UsageError(
-    `bad value ${JSON.stringify(given)} for ${name}`,
-    'it is not known',
-    `say one of ${names.join(', ')}`,
+    `invalid value ${JSON.stringify(given)} for ${name}`,
+    'it is not one of the supported values',
+    `use one of ${names.join(', ')}`,
   );
 }
 
@@ -57,8 +57,8 @@ export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan
   const digits = String(plan.keys - 1).length + (plan.spread === true ? 1 : 0);
   if (plan.keyBytes < digits) {
     throw new UsageError(
-      `${plan.keys} keys of ${plan.keyBytes} bytes`,
-      `they need ${digits} each`,
+      `cannot generate ${plan.keys} distinct keys of ${plan.keyBytes} bytes`,
+      `each key needs at least ${digits} bytes`,
       'raise --key-size or lower --keys',
     );
   }
@@ -75,23 +75,23 @@ async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<Exi
 
 export function addBench(program: Command, io: Io, run: (action: Action) => void): void {
   withClientFlags(
-    program.command('bench').addArgument(new Argument('<workload>', 'what to do').choices([...WORKLOADS])),
+    program.command('bench').addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS])),
   )
-    .description('measure how fast a cluster is; it writes numbered keys and does not delete them')
-    .option('--connections <number>', 'connections, each a client of its own', '8')
-    .option('--in-flight <number>', 'unanswered operations of each connection; with --rate, at most', '64')
-    .option('--rate <number>', 'operations a second (open loop); 0: each answer starts the next one', '0')
-    .option('--duration <seconds>', 'how long to measure', '10')
-    .option('--warmup <seconds>', 'how long to run before that', '2')
-    .option('--keys <number>', 'how many different keys', '10000')
-    .option('--key-size <bytes>', 'length of a key', '16')
-    .option('--value-size <bytes>', 'length of a value', '128')
-    .option('--distribution <kind>', `which keys: ${DISTRIBUTIONS.join(', ')}`, 'uniform')
-    .option('--spread', 'begin keys with all digits and small letters, so that every shard has some')
-    .option('--read-percent <number>', 'reads of a mixed load, of 100', '50')
-    .option('--consistency <kind>', 'of reads: linearizable or stale', 'linearizable')
-    .option('--no-fill', 'do not write every key before a load that reads')
-    .option('--seed <number>', 'the same seed: the same sequence of keys', '1')
+    .description('benchmark a cluster; writes numbered keys and does not delete them afterwards')
+    .option('--connections <number>', 'number of connections, each with its own client', '8')
+    .option('--in-flight <number>', 'operations in flight per connection; with --rate, the upper limit', '64')
+    .option('--rate <number>', 'operations per second (open loop); 0 sends the next operation after each response (closed loop)', '0')
+    .option('--duration <seconds>', 'duration of the measurement', '10')
+    .option('--warmup <seconds>', 'duration of the warm-up before the measurement', '2')
+    .option('--keys <number>', 'number of distinct keys', '10000')
+    .option('--key-size <bytes>', 'size of each key', '16')
+    .option('--value-size <bytes>', 'size of each value', '128')
+    .option('--distribution <kind>', `key distribution: ${DISTRIBUTIONS.join(', ')}`, 'uniform')
+    .option('--spread', 'vary the first character of the keys (0-9, a-z) to spread the load across shards')
+    .option('--read-percent <number>', 'percentage of reads in the mixed workload', '50')
+    .option('--consistency <kind>', 'read consistency: linearizable or stale', 'linearizable')
+    .option('--no-fill', 'do not write all keys before a workload that reads')
+    .option('--seed <number>', 'random seed; the same seed produces the same sequence of keys', '1')
     .option('--json', 'print JSON')
     .action((workload: Workload, flags: BenchFlags) => run(() => bench(workload, flags, io)));
 }

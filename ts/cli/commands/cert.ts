@@ -1,4 +1,4 @@
-// eraft cert: an authority in a folder, and certificates of it for nodes and clients.
+// `eraft cert`: creates a certificate authority (CA) in a directory, and issues node and client certificates from it.
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
@@ -22,7 +22,7 @@ interface CertFlags {
 }
 
 interface Wanted extends Omit<Subject, 'days'> {
-  /** Without `.crt` and `.key`. */
+  /** The file name without the `.crt` or `.key` extension. */
   readonly file: string;
 }
 
@@ -35,18 +35,18 @@ function forNode(id: number, given: readonly string[]): Wanted {
   if (bad === undefined)
     return { file: `node-${id}`, name: nodeName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
   throw new UsageError(
-    `${JSON.stringify(bad)} is not a host`,
-    'a certificate names the hosts that clients dial',
-    'write a name or an IP address, without a port',
+    `${JSON.stringify(bad)} is not a valid host`,
+    'a certificate lists the hosts that clients connect to',
+    'use a host name or an IP address, without a port',
   );
 }
 
 function forClient(name: string): Wanted {
   if (/^[\w.@-]{1,64}$/.test(name) && !isNodeName(name)) return { file: `client-${name}`, name, hosts: [] };
   throw new UsageError(
-    `a client cannot be called ${JSON.stringify(name)}`,
-    'a name has up to 64 letters, digits and . _ @ -, and eraft-node-ID is for nodes',
-    'choose another one',
+    `${JSON.stringify(name)} is not a valid client name`,
+    'a name has up to 64 letters, digits or the characters . _ @ -, and eraft-node-ID is reserved for nodes',
+    'choose another name',
   );
 }
 
@@ -56,7 +56,7 @@ async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags,
   const files = [...(isNew ? ['ca'] : []), ...wanted.map(({ file }) => file)];
   const taken = files.flatMap((file) => pathsOf(dir, file)).find((path) => existsSync(path));
   if (taken !== undefined && force !== true) {
-    const advice = isNew ? 'add to it with eraft cert node, or choose another --dir' : 'to renew it, add --force';
+    const advice = isNew ? 'use eraft cert node to add a certificate, or choose another --dir' : 'to renew it, add --force';
     throw new UsageError(`${taken} exists`, 'it may be in use', advice);
   }
   const { makeAuthority, issue } = await import('../authority.js');
@@ -71,11 +71,14 @@ async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags,
     await write(io.stdout, `${each.file}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
   }
   if (isNew)
-    await write(io.stdout, `clients: --tls-ca ${ca}\nKeep ${caKey} away from the nodes: it makes certificates.\n`);
+    await write(io.stdout, `clients: --tls-ca ${ca}\nDo not copy ${caKey} to the nodes: it can issue certificates for the cluster.\n`);
   return EXIT.ok;
 }
 
-/** A node takes a renewed certificate at once, and then nobody could connect by the hosts that it lacks. */
+/**
+ * Rejects a renewal that omits hosts of the existing certificate. A node reloads its certificate immediately, so
+ * connections to the omitted hosts would start to fail.
+ */
 async function demandHostsKept(path: string, { cert }: Issued): Promise<void> {
   const hostsOf = (pem: string): string[] =>
     new X509Certificate(pem).subjectAltName?.replaceAll(/DNS:|IP Address:/g, '').split(', ') ?? [];
@@ -85,9 +88,9 @@ async function demandHostsKept(path: string, { cert }: Issued): Promise<void> {
   const lost = before.filter((host) => !hostsOf(cert).includes(host));
   if (lost.length === 0) return;
   throw new UsageError(
-    `${path} is also for ${lost.join(', ')}`,
-    'clients that dial that would be locked out',
-    'name it too, or delete the file first',
+    `the existing certificate ${path} also covers ${lost.join(', ')}`,
+    'clients that connect to an omitted host would reject the new certificate',
+    'list all hosts, or delete the file first',
   );
 }
 
@@ -95,18 +98,21 @@ function pathsOf(dir: string, file: string): [cert: string, key: string] {
   return [join(dir, `${file}.crt`), join(dir, `${file}.key`)];
 }
 
-/** While an authority is being replaced, its file holds two: the key says which one signs. */
+/**
+ * Loads the CA from `dir`. During a CA rotation, `ca.crt` holds two certificates; the one that matches `ca.key` is
+ * used.
+ */
 async function authorityIn(dir: string): Promise<Issued> {
   try {
     const [all = '', key = ''] = await Promise.all(pathsOf(dir, 'ca').map((path) => readFile(path, 'utf8')));
     const secret = createPrivateKey(key);
-    if (secret.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not made by eraft');
+    if (secret.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
     const cert = all.split(/(?=-----BEGIN)/).find((each) => new X509Certificate(each).checkPrivateKey(secret));
-    if (cert === undefined) throw new Error('ca.key does not belong to ca.crt');
+    if (cert === undefined) throw new Error('ca.key does not match any certificate in ca.crt');
     return { cert, key };
   } catch (error) {
-    const advice = 'name the folder of eraft cert init with --dir';
-    throw new UsageError(`there is no authority in ${dir}`, (error as Error).message, advice);
+    const advice = 'set --dir to the directory that eraft cert init created';
+    throw new UsageError(`cannot load a certificate authority from ${dir}`, (error as Error).message, advice);
   }
 }
 
@@ -114,7 +120,7 @@ async function save(dir: string, file: string, { cert, key }: Issued): Promise<v
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 });
     for (const [i, path] of pathsOf(dir, file).entries()) {
-      await rm(path, { force: true }); // a file that is written over keeps its mode
+      await rm(path, { force: true }); // an overwritten file would keep its old permissions
       await writeFile(path, i === 0 ? cert : key, { flag: 'wx', mode: 0o600, flush: true });
     }
   } catch (cause) {
@@ -123,15 +129,15 @@ async function save(dir: string, file: string, { cert, key }: Issued): Promise<v
 }
 
 export function addCert(program: Command, io: Io, run: (action: Action) => void): void {
-  const cert = program.command('cert').description('make certificates for nodes and clients');
+  const cert = program.command('cert').description('create TLS certificates for nodes and clients');
   const command = (name: string, about: string): Command =>
     cert
       .command(name)
       .description(about)
-      .option('--dir <path>', 'the folder of the authority and its certificates', 'eraft-certs')
-      .option('--days <days>', 'how long a certificate lasts', '365');
-  command('init', 'make an authority, and a certificate for each node of a new cluster')
-    .argument('<hosts...>', 'of node 1, of node 2, …; several names of one node with commas')
+      .option('--dir <path>', 'directory of the certificate authority and the certificates', 'eraft-certs')
+      .option('--days <days>', 'validity period of the certificates', '365');
+  command('init', 'create a certificate authority, and a certificate for each node of a new cluster')
+    .argument('<hosts...>', 'the host of each node, in node id order; separate several names of one node with commas')
     .action((hosts: string[], flags: CertFlags) =>
       run(() =>
         make(
@@ -142,15 +148,15 @@ export function addCert(program: Command, io: Io, run: (action: Action) => void)
         ),
       ),
     );
-  command('node', 'make the certificate of one node')
-    .argument('<id>', 'for a node that is to join: one above the highest id that the cluster has had')
-    .argument('<hosts...>', 'the names and addresses at which it is dialled')
-    .option('--force', 'replace the one that is there')
+  command('node', 'create the certificate of one node')
+    .argument('<id>', 'the node id; for a joining node, the highest id that the cluster has ever had plus one')
+    .argument('<hosts...>', 'the host names and IP addresses at which the node is reached')
+    .option('--force', 'overwrite an existing certificate')
     .action((id: string, hosts: string[], flags: CertFlags) =>
-      run(() => make([forNode(wholeNumber('the id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
+      run(() => make([forNode(wholeNumber('the node id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
     );
-  command('client', 'make the certificate of a client')
-    .argument('<name>', 'of its user')
-    .option('--force', 'replace the one that is there')
+  command('client', 'create a client certificate')
+    .argument('<name>', 'the name of the user that the client authenticates as')
+    .option('--force', 'overwrite an existing certificate')
     .action((name: string, flags: CertFlags) => run(() => make([forClient(name)], false, flags, io)));
 }

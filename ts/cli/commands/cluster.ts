@@ -1,4 +1,5 @@
-// eraft cluster: some nodes on this machine under one supervisor, as `npm start` runs them; and settings of any cluster.
+// `eraft cluster` runs a local development cluster under one supervisor, as `npm start` does. `eraft cluster set`
+// changes a setting of any running cluster.
 
 import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
@@ -22,7 +23,7 @@ interface ClusterFlags {
   readonly logLevel: string;
 }
 
-/** On one machine. */
+/** The largest local cluster that can be started. */
 const NODES_MAX = 10;
 const SHARDS_MAX = 1_000;
 
@@ -38,9 +39,9 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
     logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
   } catch (error) {
     throw new UsageError(
-      `bad value ${JSON.stringify(flags.logLevel)} for --log-level`,
+      `invalid value ${JSON.stringify(flags.logLevel)} for --log-level`,
       `it ${(error as Error).message}`,
-      'correct it',
+      'correct the value',
     );
   }
   const { runCluster } = await import('../cluster/local-cluster.js');
@@ -54,7 +55,9 @@ function portBase(name: string, given: string): number {
   return wholeNumber(name, given, 0, 65_536 - NODES_MAX);
 }
 
-/** Reads a value. What it returns has that set, and resolves with what to print. */
+/**
+ * Parses the value of a setting. The returned function applies it to the cluster, and resolves with the text to print.
+ */
 type Setting = (value: string, io: Io) => (client: Client) => Promise<string>;
 
 function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting {
@@ -65,7 +68,7 @@ function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting 
       return limit;
     } catch (error) {
       throw new UsageError(
-        `bad value ${JSON.stringify(value)} for split-${by}`,
+        `invalid value ${JSON.stringify(value)} for split-${by}`,
         `it ${(error as Error).message}`,
         advice,
       );
@@ -77,36 +80,36 @@ function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting 
   };
 }
 
-/** Settings that all nodes share, by the names that `eraft cluster set` knows. */
+/** The cluster-wide settings, by their names in `eraft cluster set`. */
 const SETTINGS = {
   replicas: (value, io) => {
     const count = oddNumber('replicas', value);
     return async ({ cluster }) => {
       const found = await cluster.setReplicas(count);
-      await write(io.stderr, 'eraft: shards move now, except those that were moved by hand: eraft status shows them\n');
+      await write(io.stderr, 'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n');
       return configurationText(found, true);
     };
   },
-  'split-size': splitLimit('size', bytes(SPLIT_LIMITS_MIN.size), 'name a size, like 8GiB, or off'),
-  'split-load': splitLimit('load', integer(SPLIT_LIMITS_MIN.load), 'name operations a second, like 50000, or off'),
+  'split-size': splitLimit('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),
+  'split-load': splitLimit('load', integer(SPLIT_LIMITS_MIN.load), 'specify operations per second, such as 50000, or off'),
 } satisfies Record<string, Setting>;
 const ABOUT_SETTINGS =
-  'replicas: how many nodes have each shard; split-size, split-load: over how many bytes, or operations a second, a shard splits by itself, or off';
+  'replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off';
 
 export function addCluster(program: Command, io: Io, run: (action: Action) => void): void {
   const command = program
     .command('cluster')
     .description('run a cluster on this machine, for development')
-    .option('--nodes <count>', 'how many nodes: 3, or as many as there are data of')
-    .option('--shards <count>', 'split the store into so many shards, evenly for keys of small letters and digits', '1')
-    .option('--data-dir <path>', 'where the data of all nodes lives', io.environment.ERAFT_DATA_DIR ?? './eraft-data')
-    .option('--client-port-base <port>', 'clients reach the nodes at this port and the next ones; 0: free ones', '2460')
+    .option('--nodes <count>', 'number of nodes (default: 3, or the size of the cluster in the data directory)')
+    .option('--shards <count>', 'number of shards; the ranges are even for keys that start with a-z or 0-9', '1')
+    .option('--data-dir <path>', 'directory for the data of all nodes', io.environment.ERAFT_DATA_DIR ?? './eraft-data')
+    .option('--client-port-base <port>', 'first of the consecutive client ports; 0 picks free ports', '2460')
     .option(
       '--peer-port-base <port>',
-      'the nodes reach each other at this port and the next ones; 0: free ones',
+      'first of the consecutive peer ports; 0 picks free ports',
       '2470',
     )
-    .option('--redis-port-base <port>', 'serve clients of Redis too, at this port and the next ones; 0: free ones')
+    .option('--redis-port-base <port>', 'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports')
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   withClientFlags(command.command('set'))

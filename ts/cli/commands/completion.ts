@@ -1,4 +1,4 @@
-// eraft completion: a script that makes a shell complete commands and flags.
+// `eraft completion`: prints a shell script that completes commands and flags.
 import { Argument, type Command, type Option } from 'commander';
 import type { Action } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
@@ -7,7 +7,7 @@ import { type Io, write } from '../io.js';
 interface Word {
   readonly name: string;
   readonly about: string;
-  /** What may follow: commands below it, and flags. */
+  /** The subcommands and flags that may follow the command. */
   readonly next: readonly string[];
 }
 
@@ -24,7 +24,7 @@ function flagsOf(command: Command): string[] {
   return [...own, ...command.commands.flatMap(flagsOf)];
 }
 
-/** An option of two long names has the first of them where a short one would be. */
+/** Returns the long flags of an option. If an option has two long names, commander stores the first one in `short`. */
 function longFlags({ short, long }: Option): string[] {
   return [short, long].filter((flag) => flag?.startsWith('--')) as string[];
 }
@@ -93,6 +93,6 @@ export function addCompletion(program: Command, io: Io, run: (action: Action) =>
   program
     .command('completion')
     .addArgument(new Argument('<shell>').choices(Object.keys(SHELLS)))
-    .description('print a script for your shell that completes commands and options')
+    .description('print a shell completion script')
     .action((shell: keyof typeof SHELLS) => run(() => completion(program, shell, io)));
 }

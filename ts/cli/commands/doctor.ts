@@ -1,4 +1,4 @@
-// eraft doctor: asks every node that can be found, and prints what ts/doctor makes of it.
+// `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
 import type { Command } from 'commander';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { networkReason } from '../../base/network-reason.js';
@@ -20,25 +20,28 @@ interface DoctorFlags extends ClientFlags {
   readonly json?: boolean;
 }
 
-/** `denial`: the trouble is the caller's, not the cluster's. */
+/**
+ * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
+ * than the cluster.
+ */
 async function probe(address: string, options: GetOptions): Promise<Probe & { readonly denial?: EraftError }> {
   const { httpGet } = await import('../http-get.js');
   try {
     const { status, body } = await httpGet(address, '/v1/status', options);
     if (status === 200) return { address, status: parseClusterStatus(body) };
-    const { code = 'ERAFT_FAILED', message = `it answers with HTTP status ${status}` } = problemIn(body);
+    const { code = 'ERAFT_FAILED', message = `it responded with HTTP status ${status}` } = problemIn(body);
     const isDenial = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
     return { address, failure: String(message), ...(isDenial && { denial: new EraftError(code, String(message)) }) };
   } catch (error) {
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
       return { address, failure: error.message, denial: error };
-    if ((error as Error).name === 'AbortError') return { address, failure: `no answer within ${options.timeoutMs} ms` };
+    if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
     const ofTls = tlsReason(error);
     return { address, failure: ofTls ?? networkReason(error as Error), isOfTls: ofTls !== undefined };
   }
 }
 
-/** JSON, or the one line of a port that wants other TLS. */
+/** Parses an error response: either JSON, or the one-line reply that a port sends after a TLS mismatch. */
 function problemIn(body: string): { readonly code?: ErrorCode; readonly message?: string } {
   if (body.startsWith('{')) return JSON.parse(body);
   const message = /^ERAFT_TLS: (.*)/.exec(body)?.[1];
@@ -78,9 +81,9 @@ function report({ checks, findings }: Diagnosis): string {
     '',
     problems === 0
       ? 'The cluster is healthy.'
-      : `${counted(problems, 'problem')}${problems > 1 ? ': begin with the first' : ''}.`,
+      : `${counted(problems, 'problem')} found${problems > 1 ? '; start with the first' : ''}.`,
   ];
-  // Some of the text is from whoever answers at an address: it must not steer the terminal.
+  // Some of the text comes from untrusted servers. Replace control characters to prevent terminal escape injection.
   return lines.map((line) => `${line.replaceAll(/\p{Cc}/gu, ' ')}\n`).join('');
 }
 
@@ -93,7 +96,7 @@ async function doctor(flags: DoctorFlags, io: Io): Promise<ExitCode> {
 
 export function addDoctor(program: Command, io: Io, run: (action: Action) => void): void {
   withClientFlags(
-    program.command('doctor').description('say what is wrong with the cluster and what to do; exit 1 if something is'),
+    program.command('doctor').description('diagnose the cluster and suggest fixes; exits with 1 if it finds a problem'),
   )
     .option('--json', 'print JSON')
     .action((flags: DoctorFlags) => run(() => doctor(flags, io)));

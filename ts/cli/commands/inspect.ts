@@ -1,4 +1,4 @@
-// eraft inspect: what is in a snapshot, a log or a data folder. Reads and verifies, changes nothing.
+// `eraft inspect`: shows and verifies the contents of a snapshot, a backup, a log or a data directory. It is read-only.
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
@@ -17,27 +17,30 @@ import { readableKey } from '../shard-table.js';
 
 type Line = readonly [name: string, value: string | number];
 
-/** Names in one column, values in another. */
+/** Formats the fields as two aligned columns. */
 function aligned(lines: readonly Line[], indent = ''): string {
   const width = Math.max(...lines.map(([name]) => name.length));
   return lines.map(([name, value]) => `${indent}${name.padEnd(width)}  ${value}\n`).join('');
 }
 
-/** Members as ids with uids; `-`: nobody has vouched for one. Those who do not vote say so. */
+/**
+ * Formats a hex-encoded configuration as `node id=directory id` pairs. A `-` means that no directory id is recorded
+ * yet.
+ */
 function members(conf: string): string {
-  if (conf === '') return 'none saved';
+  if (conf === '') return 'not recorded';
   const named = [...decodeGroupConf(Buffer.from(conf, 'hex')).members].map(
-    ([id, { uid, role }]) => `${nodeOf(id)}=${uid ?? '-'}${(role & ROLE.voter) === 0 ? ' (does not vote)' : ''}`,
+    ([id, { uid, role }]) => `${nodeOf(id)}=${uid ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
   );
   return named.join(', ');
 }
 
-/** In force as of the last record that says so. */
+/** Formats the feature level that is stored in a hex-encoded configuration. */
 function featureLevel(conf: string): string {
-  return conf === '' ? 'none saved' : String(decodeGroupConf(Buffer.from(conf, 'hex')).level.number);
+  return conf === '' ? 'not recorded' : String(decodeGroupConf(Buffer.from(conf, 'hex')).level.number);
 }
 
-/** What the shards of a backup have together. */
+/** Sums the snapshots of a backup. The shard and key counts exclude a group that holds only cluster metadata. */
 export function totalOf(shards: readonly InspectedSnapshot[]): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
   const sum = (of: (shard: InspectedSnapshot) => number): number => shards.reduce((total, it) => total + of(it), 0);
   const revision = Math.max(...shards.map((shard) => shard.revision));
@@ -45,9 +48,9 @@ export function totalOf(shards: readonly InspectedSnapshot[]): Record<'count' | 
   return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };
 }
 
-/** Only where it is not all: a backup of one shard is that of the store. */
+/** Describes the shard's key range. Returns no fields if the shard covers the whole key space. */
 function rangeLines({ group, start, end, system }: InspectedSnapshot): Line[] {
-  if (system) return [['group', `${group}, of the cluster itself`]];
+  if (system) return [['group', `${group} (cluster metadata)`]];
   if (start === '' && end === '') return [];
   const [from, to] = [start, end].map((key) => readableKey(jsonBytes(Buffer.from(key, 'hex'))));
   return [['shard', `${group}, from ${from} ${end === '' ? 'to the last key' : `up to ${to}`}`]];
@@ -65,7 +68,7 @@ function backupText({ snapshots, missing }: InspectedBackup): string {
 }
 
 function missingLines(missing = ''): Line[] {
-  return missing === '' ? [] : [['INCOMPLETE', `no store can be made of it: ${missing}`]];
+  return missing === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missing}`]];
 }
 
 function snapshotLines(it: InspectedSnapshot): Line[] {
@@ -73,8 +76,8 @@ function snapshotLines(it: InspectedSnapshot): Line[] {
     ['snapshot', it.id],
     ...rangeLines(it),
     ['format', it.version],
-    ['cluster', it.cluster || 'without an id yet'],
-    ['founders', it.founders],
+    ['cluster', it.cluster || 'no id assigned yet'],
+    ['bootstrap id', it.founders],
     ['index, term', `${it.index}, ${it.term}`],
     ['revision', it.revision],
     ['keys, sessions', `${it.keys}, ${it.sessions}`],
@@ -105,12 +108,12 @@ function logText(it: InspectedLog, indent: string): string {
 }
 
 function storeText(groups: readonly InspectedStoreGroup[] | null): string {
-  if (groups === null) return '  store: nothing was ever flushed; the log has everything\n';
+  if (groups === null) return '  store: never flushed; all data is in the log\n';
   const text = groups.map((it) =>
     aligned(
       [
         ['group', it.group],
-        ['cluster', it.cluster || 'without an id yet'],
+        ['cluster', it.cluster || 'no id assigned yet'],
         ['index, term', `${it.index}, ${it.term}`],
         ['revision', it.revision],
         ['keys, sessions', `${it.keys}, ${it.sessions}`],
@@ -119,20 +122,20 @@ function storeText(groups: readonly InspectedStoreGroup[] | null): string {
       '    ',
     ),
   );
-  return `  store, as flushed:\n${text.join('')}`;
+  return `  store (as of the last flush):\n${text.join('')}`;
 }
 
-/** For people; `--json` has all of it. */
+/** Formats the result as text. `--json` prints more fields. */
 function inspectedText(it: Inspected): string {
   if (it.kind === 'snapshot') return aligned([...snapshotLines(it), ...missingLines(it.missing)]);
   if (it.kind === 'backup') return backupText(it);
   if (it.kind === 'log') return logText(it, '');
   const head = aligned([
-    ['data folder of replica', it.replica],
-    ['founders', it.founders],
-    ['uid', it.uid],
-    ['ever voted or acknowledged', it.blank ? 'no' : 'yes'],
-    ...(it.backup === undefined ? [] : [['restored or recovered', it.backup] as const]),
+    ['data directory of node', it.replica],
+    ['bootstrap id', it.founders],
+    ['directory id', it.uid],
+    ['has voted or acknowledged entries', it.blank ? 'no' : 'yes'],
+    ...(it.backup === undefined ? [] : [['restored or recovered from', it.backup] as const]),
   ]);
   const log = it.log === undefined ? '  log: none\n' : logText(it.log, '  ');
   const snapshots = it.snapshots.map((each) => `  snapshot:\n${aligned(snapshotLines(each), '    ')}`);
@@ -153,9 +156,9 @@ async function inspect(path: string, flags: InspectFlags, io: Io): Promise<ExitC
 export function addInspect(program: Command, io: Io, run: (action: Action) => void): void {
   program
     .command('inspect')
-    .argument('<path>', 'a snapshot or backup, the folder of a log, or a data folder')
-    .description('show what a backup, log or data folder contains, and check it for damage')
+    .argument('<path>', 'a snapshot or backup file, a log directory, or a data directory')
+    .description('show the contents of a backup, log or data directory, and check it for corruption')
     .option('--json', 'print JSON')
-    .addHelpText('after', '\nStop the replica first: a folder that is in use may look damaged.')
+    .addHelpText('after', '\nStop the node first: a directory that is in use may appear to be corrupt.')
     .action((path: string, flags: InspectFlags) => run(() => inspect(path, flags, io)));
 }

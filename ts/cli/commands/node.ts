@@ -1,4 +1,4 @@
-// eraft node: who belongs to the cluster, and how that is changed.
+// `eraft node`: lists and changes the members of the cluster.
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { NodeInfo } from '../../client/admin/cluster.js';
@@ -13,18 +13,18 @@ interface NodeFlags extends ClientFlags {
   readonly json?: boolean;
 }
 
-const LESS = 'remove those that are to go, one by one (eraft node remove)';
+const LESS = 'remove the extra nodes one at a time with eraft node remove';
 
 function evenWarning(voters: number): string {
   const failures = voters / 2 - 1;
-  const spare = failures === 0 ? 'and all must run' : `of which ${failures} may fail, as with ${voters - 1}`;
-  return `eraft: ${voters} nodes vote, ${spare}: have another one join${voters > 2 ? ', or remove one' : ''}\n`;
+  const spare = failures === 0 ? 'tolerates no failure' : `tolerates no more failures (${failures}) than one with ${voters - 1}`;
+  return `eraft: a cluster with ${voters} voters ${spare}; add a node${voters > 2 ? ' or remove one' : ''}\n`;
 }
 
 function nodeTable(nodes: readonly NodeInfo[]): string {
-  const rows = [['id', 'role', 'connected', 'clients', 'replicas']];
+  const rows = [['id', 'role', 'connected', 'client address', 'peer address']];
   for (const { id, role, connected, address, peerAddress, leader, uid } of nodes) {
-    const state = uid === null ? 'has never run' : connected ? 'yes' : 'NO';
+    const state = uid === null ? 'never started' : connected ? 'yes' : 'NO';
     rows.push([leader ? `${id} *` : String(id), role, state, address || '-', peerAddress || '-']);
   }
   return `${tableOf(rows).join('\n')}\n`;
@@ -33,8 +33,11 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
 export function addNode(program: Command, io: Io, run: (action: Action) => void): void {
   const node = program
     .command('node')
-    .description('show the nodes of the cluster, replace or remove them (to add one, start it with serve --join)');
-  /** What is wrong with the arguments is said before anybody is asked. `remark`: what to tell besides, of so many voters. */
+    .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
+  /**
+   * Validates the arguments of a subcommand before any connection is made. `execute` runs the subcommand, and `warning`
+   * returns extra text for stderr, given the resulting number of voters.
+   */
   type Reading = (...given: string[]) => {
     readonly ask: (client: Client) => Promise<readonly NodeInfo[]>;
     readonly remark?: (voters: number) => string;
@@ -70,14 +73,14 @@ export function addNode(program: Command, io: Io, run: (action: Action) => void)
   };
   const setVoters: Reading = (given = '') => {
     const count = oddNumber('<count>', given);
-    const remark = (voters: number): string => (voters > count ? `eraft: ${voters} still vote: ${LESS}\n` : '');
+    const remark = (voters: number): string => (voters > count ? `eraft: the cluster still has ${voters} voters: ${LESS}\n` : '');
     return { ask: (client) => client.cluster.setVoters(count), remark };
   };
-  const ofRemove = 'go on without a node, whose shards go to others first; it can never come back under this id';
-  const ofReplace = 'have a node that has joined take the place of another, once it holds all data';
-  add('list', 'show who belongs to the cluster', list);
+  const ofRemove = 'move all shards off a node, then remove it; its id can never be used again';
+  const ofReplace = 'replace node <id> with the joined node <by>, once that node has caught up';
+  add('list', 'list the nodes of the cluster', list);
   add('remove <id>', ofRemove, remove, PATIENCE_MS);
   add('replace <id> <by>', ofReplace, replace, PATIENCE_MS);
-  add('lead <id>', 'have this node lead, until it stops or is cut off', lead);
-  add('voters <count>', 'set how many nodes are to vote: 1, 3, 5, …', setVoters, PATIENCE_MS);
+  add('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
+  add('voters <count>', 'set the target number of voting nodes: 1, 3, 5, …', setVoters, PATIENCE_MS);
 }

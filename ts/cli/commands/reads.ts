@@ -1,4 +1,4 @@
-// eraft get and eraft scan.
+// `eraft get` and `eraft scan`.
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
 import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
@@ -33,11 +33,11 @@ interface ScanFlags extends ReadFlags, RangeFlags {
 
 function withReadFlags(command: Command): Command {
   return withClientFlags(command)
-    .option('--consistency <kind>', 'linearizable: the newest data; stale: what the asked replica has', 'linearizable')
-    .option('--hex', 'print bytes as hexadecimal digits')
+    .option('--consistency <kind>', 'linearizable reads the latest data; stale reads the local copy on the contacted node', 'linearizable')
+    .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
-    .option('--json', 'print JSON, with the revision')
-    .option('--hex-key', 'keys are given as hexadecimal digits');
+    .option('--json', 'print JSON, including the revision')
+    .option('--hex-key', 'parse key arguments as hexadecimal');
 }
 
 function readOptionsOf({ consistency }: ReadFlags): ReadOptions {
@@ -46,8 +46,8 @@ function readOptionsOf({ consistency }: ReadFlags): ReadOptions {
   }
   throw new UsageError(
     `unknown consistency ${JSON.stringify(consistency)}`,
-    'a read is linearizable or stale',
-    'use one of the two',
+    'only two consistency levels are supported',
+    'use linearizable or stale',
   );
 }
 
@@ -81,7 +81,10 @@ function scanOptionsOf(flags: ScanFlags): ScanOptions {
   return options;
 }
 
-/** One line an entry: key, tab, value. Line by line means that text with newlines is better read with --json. */
+/**
+ * Prints one line per entry: the key, a tab and the value. Newlines are not escaped, so use --json for data that
+ * contains them.
+ */
 async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
   const how = encodingOf(flags);
   const options = scanOptionsOf(flags);
@@ -110,9 +113,9 @@ export function addReads(program: Command, io: Io, run: (action: Action) => void
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
   ).action((key: string, flags: ReadFlags) => run(() => get(key, flags, io)));
   withRangeFlags(withReadFlags(program.command('scan').description('print keys and values, sorted by key')))
-    .option('--limit <number>', 'print at most so many entries')
-    .option('--reverse', 'from the last key to the first')
-    .option('--keys-only', 'print no values')
-    .option('--snapshot', 'read everything as of one moment')
+    .option('--limit <number>', 'print at most this many entries')
+    .option('--reverse', 'scan in descending key order')
+    .option('--keys-only', 'omit the values')
+    .option('--snapshot', 'read all entries from one point-in-time snapshot')
     .action((flags: ScanFlags) => run(() => scan(flags, io)));
 }

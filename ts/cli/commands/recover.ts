@@ -1,4 +1,5 @@
-// eraft recover: the majority of a cluster is lost for good, and what one replica has left becomes a new cluster.
+// `eraft recover`: unsafe recovery. After a quorum is permanently lost, it creates a new cluster from the data of one
+// surviving node.
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
@@ -19,13 +20,13 @@ interface RecoverFlags {
 function survivorText(dir: string, it: Survivor): string {
   const others = it.others.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
   const lines = [
-    ['data folder', dir],
-    ['cluster', it.cluster || 'not known'],
-    ['replica', `${it.id} (${it.role})`],
-    ['others', others.join(', ') || 'none'],
-    ['last written', it.lastWritten?.toISOString() ?? 'not known'],
+    ['directory', dir],
+    ['cluster', it.cluster || 'unknown'],
+    ['node', `${it.id} (${it.role})`],
+    ['other nodes', others.join(', ') || 'none'],
+    ['last written', it.lastWritten?.toISOString() ?? 'unknown'],
     ['last term', it.lastTerm],
-    ['last index', `${it.lastIndex}, known to be confirmed up to ${it.committedIndex}`],
+    ['last index', `${it.lastIndex}, known to be committed up to ${it.committedIndex}`],
     ...(it.shards.length < 2 ? [] : it.shards.map(shardLine)),
     ...it.problems.map((problem) => ['PROBLEM', problem]),
   ];
@@ -37,30 +38,30 @@ function shardLine({ id, start, lastTerm, lastIndex }: SurvivingShard): [string,
 }
 
 const CHOICE = `
-If several replicas are left, recover the one with the highest last term; of those, the one with the highest last index.
-If there are several shards, compare those: only one replica can be recovered, with the shards that it has.
+If several nodes survived, recover the one with the highest last term; if the terms are equal, the highest last index.
+With several shards, compare them shard by shard: only one node can be recovered, with the shards that it stores.
 `;
 
 const CONSEQUENCES = `
-This makes a new cluster out of this folder:
-- Writes that this replica had not received are lost, even if they were confirmed.
-- Writes that were never confirmed may appear.
-- Of the last transactions over several shards, a part may be missing. A backup has each one whole.
-- The other replicas of the old cluster cannot belong to the new one. Make sure that none of them runs.
-- Clients must connect anew.
+This creates a new cluster from this data directory:
+- Writes that this node had not received are lost, even if they were acknowledged.
+- Writes that were never acknowledged may appear.
+- The most recent cross-shard transactions may be only partly applied. In a backup, every transaction is complete.
+- The other nodes of the old cluster cannot be part of the new one. Make sure that they are all stopped.
+- Applications must create new clients.
 `;
 
-/** @throws UsageError when nobody can be asked */
+/** @throws UsageError if stdin is not a terminal. */
 async function isConfirmed(io: Io): Promise<boolean> {
   const input = io.stdin as Io['stdin'] & { readonly isTTY?: boolean };
   if (input.isTTY !== true) {
     throw new UsageError(
-      'nobody has confirmed this',
-      'there is no terminal to ask at',
-      'read the above (--dry-run shows it without changing anything), then add --yes',
+      'recovery requires confirmation',
+      'standard input is not a terminal, so eraft cannot prompt for it',
+      'review the information above (--dry-run shows it without changing anything), then add --yes',
     );
   }
-  await write(io.stderr, '\nType yes to go on: ');
+  await write(io.stderr, '\nType yes to continue: ');
   for await (const answer of createInterface({ input })) return answer.trim() === 'yes';
   return false;
 }
@@ -74,16 +75,16 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
     const text = `${survivorText(dir, survivor)}${CHOICE}${flags.dryRun === true ? '' : CONSEQUENCES}`;
     if (flags.json !== true) await write(io.stdout, text);
     const goesOn = flags.dryRun !== true && (flags.yes === true || (await isConfirmed(io)));
-    if (goesOn) await write(io.stderr, '\neraft: copying all data; the old ones stay as they are\n');
+    if (goesOn) await write(io.stderr, '\neraft: copying all data; the original data is not modified\n');
     return goesOn;
   };
   const kept = await recover({ dir, confirm, force: flags.force, dryRun: flags.dryRun });
   if (flags.json === true) await write(io.stdout, `${JSON.stringify({ ...found, kept }, null, 2)}\n`);
   else if (kept !== null) {
-    const next = `The old data are in ${kept}: delete that folder when the new cluster is well.`;
+    const next = `The old data is in ${kept}. Delete that directory once the new cluster is healthy.`;
     await write(
       io.stdout,
-      `\n${dir} is a new cluster of one replica. Start it as before, and let others join it.\n${next}\n`,
+      `\n${dir} is now a new cluster of one node. Start it as before, then add other nodes with --join.\n${next}\n`,
     );
   } else if (flags.dryRun !== true) await write(io.stderr, 'eraft: nothing was changed\n');
   return kept !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
@@ -92,12 +93,12 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
 export function addRecover(program: Command, io: Io, run: (action: Action) => void): void {
   program
     .command('recover')
-    .description('make a new cluster out of one replica, when the majority is lost for good')
-    .requiredOption('--dir, --data-dir <path>', 'the data folder of a replica that is left; it must have stopped')
-    .option('--dry-run', 'only show what the folder holds')
-    .option('-y, --yes', 'do not ask')
-    .option('--force', 'use the folder in spite of its problems; what it lacks is lost')
+    .description('create a new cluster from one node after a quorum is permanently lost (may lose data)')
+    .requiredOption('--dir, --data-dir <path>', 'the data directory of a surviving node, which must be stopped')
+    .option('--dry-run', 'show the state of the data directory without changing it')
+    .option('-y, --yes', 'do not prompt for confirmation')
+    .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
-    .addHelpText('after', '\nRead "The majority is lost for good" in docs/operations.md first.')
+    .addHelpText('after', '\nBefore you run this, read about recovering from the loss of a quorum in docs/operations.md.')
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

@@ -1,4 +1,4 @@
-// eraft restore: a data folder of a new cluster, made of a backup.
+// `eraft restore`: creates the data directory for one node of a new cluster from a backup.
 import { existsSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
@@ -18,7 +18,7 @@ interface RestoreFlags extends Readonly<Record<string, unknown>> {
   readonly config?: string;
 }
 
-/** Who the folder is made for. */
+/** The node and the cluster for which the data directory is created. */
 interface Target {
   readonly dataDir: string;
   readonly id: number;
@@ -26,25 +26,29 @@ interface Target {
   readonly founders: string;
 }
 
-/** As `eraft serve` will find it. @throws UsageError */
+/**
+ * Reads the target from the same flags, environment variables and file that `eraft serve` uses.
+ *
+ * @throws UsageError
+ */
 function targetOf(flags: RestoreFlags, { environment }: Io): Target {
   const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG });
   const given = <T>(name: string): T => settings.get(name)?.value as T;
   if (settings.get('dataDir')?.source === 'default')
-    throw new UsageError('no data folder is named', 'restore makes a new one', 'give --data-dir, or --config');
+    throw new UsageError('no data directory was specified', 'restore creates a new data directory and does not use the default path', 'specify --data-dir or --config');
   if (given('join') !== undefined)
     throw new UsageError(
-      `these options are of a node that joins (${settings.get('join')?.source})`,
-      'a node that joins gets its data from the others',
-      'restore the first node, start it, and let this one join with an empty folder',
+      `cannot restore a node that has the join option (${settings.get('join')?.source})`,
+      'a joining node receives its data from the cluster',
+      'restore and start the first node, then let this node join with an empty data directory',
     );
   const id = given<number>('id');
   const peers = Object.keys(given<Peers | undefined>('peers') ?? {}).map(Number);
   const ids = peers.length === 0 ? [id] : peers;
   if (ids.includes(id)) return { dataDir: given('dataDir'), id, ids, founders: foundersOf(given('clusterName'), ids) };
   throw new UsageError(
-    `replica ${id} is not among the peers ${ids.join(', ')}`,
-    '--peers must name every replica, including this one',
+    `node ${id} is not among the peers ${ids.join(', ')}`,
+    '--peers must list every node, including this one',
     'correct --id or --peers',
   );
 }
@@ -59,7 +63,11 @@ async function backupAt(file: string): Promise<readonly InspectedSnapshot[]> {
   }
 }
 
-/** The lowest one that is not below that of the backup, whose data may need it. @throws EraftError ERAFT_VERSION */
+/**
+ * Returns the lowest supported feature level that is at least the backup's level, on which its data may depend.
+ *
+ * @throws EraftError ERAFT_VERSION if this version supports no such level.
+ */
 function levelFor(shards: readonly InspectedSnapshot[]): FeatureLevel {
   const confs = shards.map(({ conf }) => conf).filter((conf) => conf !== '');
   const levels = confs.map((conf) => decodeGroupConf(Buffer.from(conf, 'hex')).level);
@@ -69,7 +77,10 @@ function levelFor(shards: readonly InspectedSnapshot[]): FeatureLevel {
   throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${whyTooOld(needed, infoOf(BUILD))}`);
 }
 
-/** The words of the storage are for a replica that runs. Here none does, and the folder may have been written to. */
+/**
+ * Rewrites a disk error from the storage engine, whose message assumes a running node. During a restore no node is
+ * running, and the data directory may be partly written.
+ */
 function explainDiskFault(cause: unknown, dir: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
   const [why, advice] =
@@ -80,7 +91,7 @@ function explainDiskFault(cause: unknown, dir: string): unknown {
     `cannot restore into ${dir}`,
     `  why:  ${why}`,
     `  do:   ${advice}, or choose another --data-dir. Then run eraft restore again`,
-    `  code: ${cause.code}; the backup is unchanged, the folder may hold an unfinished restore`,
+    `  code: ${cause.code}; the backup is unchanged, but the data directory may contain a partial restore`,
   ];
   return new EraftError(cause.code, lines.join('\n'), { cause });
 }
@@ -88,7 +99,7 @@ function explainDiskFault(cause: unknown, dir: string): unknown {
 async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitCode> {
   const target = targetOf(flags, io);
   if (file === '-' || (existsSync(file) && statSync(file).isFIFO()))
-    throw new UsageError('cannot restore from a pipe', 'a backup is read twice', 'save it to a file first');
+    throw new UsageError('cannot restore from a pipe', 'the backup is read twice: to verify it and to restore it', 'save it to a file first');
   const path = followed(file);
   const shards = await backupAt(path);
   const { restoreFolder } = await import('../../storage/files.js');
@@ -98,11 +109,11 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
     throw explainDiskFault(error, dir);
   });
   const others =
-    target.ids.length === 1 ? '' : '. Restore the other replicas from the same file before you start any of them';
+    target.ids.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
   const { keys, revision } = totalOf(shards);
   await write(
     io.stdout,
-    `restored ${keys} keys, revision ${revision}, into ${dir} for replica ${target.id} of a new cluster${others}\n`,
+    `restored ${keys} keys, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${others}\n`,
   );
   return EXIT.ok;
 }
@@ -110,12 +121,12 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
 export function addRestore(program: Command, io: Io, run: (action: Action) => void): void {
   program
     .command('restore')
-    .argument('<file>', 'a backup')
-    .description('create a data folder from a backup')
-    .option('-c, --config <path>', 'take the options below from the file of eraft serve (ERAFT_CONFIG)')
-    .option('--dir, --data-dir <path>', 'the new data folder; it must not exist, or be empty')
-    .option('--id <id>', 'of the replica (default 1)')
-    .option('--peers <list>', 'every replica of the new cluster, as id=host:port,…; without it: a single-node store')
-    .option('--cluster-name <text>', 'as eraft serve will have it (default eraft)')
+    .argument('<file>', 'the backup file')
+    .description('create a data directory from a backup')
+    .option('-c, --config <path>', 'read the options below from the configuration file of eraft serve (ERAFT_CONFIG)')
+    .option('--dir, --data-dir <path>', 'the new data directory; it must be empty or not exist')
+    .option('--id <id>', 'the node id (default 1)')
+    .option('--peers <list>', 'all nodes of the new cluster, as id=host:port,…; omit for a standalone store')
+    .option('--cluster-name <text>', 'the cluster name that eraft serve will use (default eraft)')
     .action((file: string, flags: RestoreFlags) => run(() => restore(file, flags, io)));
 }

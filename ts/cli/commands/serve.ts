@@ -1,4 +1,4 @@
-// eraft serve: one replica and its server, in the foreground, until a signal.
+// `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
 import { loadSettings, printSettings, settingsAsJson, suspiciousVariables } from '../config/load.js';
 import { flagOf, type Group, OPTIONS } from '../config/options.js';
@@ -15,11 +15,11 @@ interface ServeFlags extends Readonly<Record<string, unknown>> {
 }
 
 const GROUPS: Readonly<Record<Group, string>> = {
-  replica: 'Replica:',
+  replica: 'Node:',
   logging: 'Logging:',
   storage: 'Storage:',
-  replication: 'Replication and its limits:',
-  server: 'Server and its limits:',
+  replication: 'Replication and limits:',
+  server: 'Server and limits:',
 };
 
 async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
@@ -29,7 +29,7 @@ async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
   if (flags.printConfig === true) {
     for (const warning of warnings) await write(io.stderr, `eraft: ${warning}\n`);
     await write(io.stdout, flags.json === true ? settingsAsJson(settings) : printSettings(settings));
-    serveConfig(settings); // what would be refused is refused here, too
+    serveConfig(settings); // validate, so that an invalid configuration fails here too
     return EXIT.ok;
   }
   const config = serveConfig(settings);
@@ -40,11 +40,11 @@ async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
 export function addServe(program: Command, io: Io, run: (action: Action) => void): void {
   const command = program
     .command('serve')
-    .description('run one replica: a single-node store, or part of a cluster (--peers)')
+    .description('run one node: a standalone store, or a member of a cluster (--peers)')
     .option('-c, --config <path>', 'read options from a TOML or JSON file (ERAFT_CONFIG)')
-    .option('--print-config', 'print all options and where each value comes from, then exit')
-    .option('--json', 'with --print-config: as JSON')
-    .addOption(new Flag('--until-input-ends', 'stop when standard input ends: when the supervisor is gone').hideHelp());
+    .option('--print-config', 'print the value and the source of every option, then exit')
+    .option('--json', 'with --print-config, print JSON')
+    .addOption(new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp());
   for (const { name, kind, about, group, default: byDefault } of OPTIONS) {
     const text = byDefault === undefined ? about : `${about} (default ${kind.show(byDefault)})`;
     const flag = new Flag(`${flagOf(name)}${kind.placeholder === '' ? ' [true|false]' : ` ${kind.placeholder}`}`, text);
@@ -54,7 +54,7 @@ export function addServe(program: Command, io: Io, run: (action: Action) => void
   }
   command.addHelpText(
     'after',
-    '\nEach option is also a variable (--data-dir: ERAFT_DATA_DIR) and a key of the file (dataDir). docs/configuration.md',
+    '\nEach option can also be set by an environment variable (--data-dir: ERAFT_DATA_DIR) or in the configuration file (dataDir). See docs/configuration.md.',
   );
   command.action((flags: ServeFlags) => run(() => serve(flags, io)));
 }

@@ -1,4 +1,4 @@
-// eraft shard: where the shards of the store live, and how that is changed.
+// `eraft shard`: shows and changes the placement of shards.
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
@@ -20,19 +20,19 @@ interface ShardFlags extends ClientFlags {
 
 const idOf = (name: string, given: string): number => wholeNumber(name, given, 1, UINT32_MAX);
 
-/** Somebody has chosen fewer than three nodes for it. */
+/** Returns a warning if a placement override puts the shard on fewer than three nodes. */
 function fragileWarning({ id, nodes, pinned }: ShardInfo): string[] {
   if (!pinned || nodes.length > 2) return [];
   return [
-    `eraft: shard ${id} cannot be used while node ${nodes.join(' or ')} is away: choose three nodes, or release it\n`,
+    `eraft: shard ${id} will be unavailable whenever node ${nodes.join(' or ')} is down: move it to three nodes, or run eraft shard release\n`,
   ];
 }
 
 async function demandCopies(client: Client, id: number, to: readonly number[]): Promise<void> {
   const doubt = doubtOfMove(await client.cluster.shards(), id, to);
   if (doubt === '') return;
-  const why = 'it could not be used while one of its nodes is away';
-  throw new UsageError(doubt, why, 'name three nodes, or add --force if you mean it');
+  const why = 'the shard would be unavailable whenever one of its nodes is down';
+  throw new UsageError(doubt, why, 'specify three nodes, or add --force to accept the risk');
 }
 
 export function configurationText(configuration: Configuration, isNow: boolean): string {
@@ -44,8 +44,8 @@ export function configurationText(configuration: Configuration, isNow: boolean):
 export function addShard(program: Command, io: Io, run: (action: Action) => void): void {
   const shard = program
     .command('shard')
-    .description('show the shards of the store, split them, and choose where they live');
-  /** What is wrong with the arguments is said before anybody is asked. */
+    .description('list and split shards, and control their placement');
+  /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
   type Reading = (flags: ShardFlags, given: readonly string[]) => (client: Client) => Promise<Configuration>;
   const add = (usage: string, about: string, read: Reading, timeoutMs = PATIENCE_MS): Command => {
     const command = withClientFlags(shard.command(usage).description(about), timeoutMs).option('--json', 'print JSON');
@@ -88,18 +88,18 @@ export function addShard(program: Command, io: Io, run: (action: Action) => void
     const id = idOf('<shard>', given);
     return (client) => client.cluster.release(id);
   };
-  add('list', 'show where each shard lives, and who leads it', list, TIMEOUT_MS).option(
+  add('list', 'list the nodes and the leader of each shard', list, TIMEOUT_MS).option(
     '--at <number>',
-    'show an earlier configuration',
+    'show the earlier shard configuration with this number',
   );
-  add('split <key>', 'make the keys from this one on a shard of their own', split).option(
+  add('split <key>', 'split a shard so that a new shard starts at this key', split).option(
     '--hex-key',
-    'the key is written in hexadecimal digits',
+    'parse the key as hexadecimal',
   );
-  add('move <shard> <nodes...>', 'have a shard live on these nodes, and stay there', move).option(
+  add('move <shard> <nodes...>', 'move a shard to these nodes and pin it there', move).option(
     '--force',
-    'also on fewer than three',
+    'allow fewer than three nodes',
   );
-  add('lead <shard> <node>', 'have one of its nodes lead a shard, whenever it can', lead, TIMEOUT_MS);
-  add('release <shard>', 'let the cluster choose again where a shard lives, and who leads it', release);
+  add('lead <shard> <node>', 'make one of the nodes of a shard its preferred leader', lead, TIMEOUT_MS);
+  add('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release);
 }

@@ -1,4 +1,5 @@
-// What the commands that talk to a running cluster have in common: flags, connection, bytes in and out.
+// Helpers for the commands that connect to a running cluster: their common flags, the client connection, and the
+// parsing of keys and values.
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
@@ -11,7 +12,7 @@ import { UsageError } from '../exit.js';
 import { type Io, readAll } from '../io.js';
 import { secretOf } from '../secrets.js';
 
-/** The client ports of a local cluster, as `eraft cluster` opens them. */
+/** The default client addresses of a local cluster started by `eraft cluster`. */
 export const DEFAULT_ENDPOINTS = ['127.0.0.1:2460', '127.0.0.1:2461', '127.0.0.1:2462'];
 
 export interface ClientFlags {
@@ -31,15 +32,15 @@ export function withClientFlags(command: Command, timeoutMs = TIMEOUT_MS): Comma
   return command
     .option(
       '-e, --endpoints <list>',
-      `addresses of replicas, as host:port,… (ERAFT_ENDPOINTS; default ${DEFAULT_ENDPOINTS.join(',')})`,
+      `node addresses, as host:port,… (ERAFT_ENDPOINTS; default ${DEFAULT_ENDPOINTS.join(',')})`,
     )
-    .option('--tls', 'connect with TLS, trusting the authorities that Node trusts (ERAFT_TLS=true)')
-    .option('--tls-ca <path>', 'connect with TLS, trusting this authority (ERAFT_TLS_CA)')
-    .option('--tls-cert <path>', 'show this certificate (ERAFT_TLS_CERT)')
-    .option('--tls-key <path>', 'the key of that certificate (ERAFT_TLS_KEY)')
-    .option('--token <token>', 'say who you are (ERAFT_TOKEN); other users of this machine can see arguments')
+    .option('--tls', 'connect with TLS, trusting the default certificate authorities of Node.js (ERAFT_TLS=true)')
+    .option('--tls-ca <path>', 'connect with TLS, trusting this certificate authority (ERAFT_TLS_CA)')
+    .option('--tls-cert <path>', 'client certificate (ERAFT_TLS_CERT)')
+    .option('--tls-key <path>', 'private key of the client certificate (ERAFT_TLS_KEY)')
+    .option('--token <token>', 'authentication token (ERAFT_TOKEN); other users of this machine can see command-line arguments')
     .option('--token-file <path>', 'read the token from a file (ERAFT_TOKEN_FILE)')
-    .option('--timeout <ms>', `give up after this many milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
+    .option('--timeout <ms>', `timeout in milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
 }
 
 export function endpointsOf(flags: ClientFlags, io: Io): readonly string[] {
@@ -51,13 +52,13 @@ export function endpointsOf(flags: ClientFlags, io: Io): readonly string[] {
     .filter((part) => part !== '');
   if (list.length > 0) return list;
   throw new UsageError(
-    'no endpoints',
+    'the endpoint list is empty',
     `--endpoints or ERAFT_ENDPOINTS is ${JSON.stringify(given)}`,
-    'give at least one address, as host:port',
+    'specify at least one address, as host:port',
   );
 }
 
-/** undefined: without TLS. */
+/** Returns undefined if TLS is not enabled. */
 export function tlsOf(flags: ClientFlags, { environment }: Io): ClientTlsOptions | undefined {
   const {
     tlsCa: ca = environment.ERAFT_TLS_CA,
@@ -78,26 +79,34 @@ export function tokenOf({ token, tokenFile }: ClientFlags, { environment }: Io):
   return secretOf('--token', environment.ERAFT_TOKEN || undefined, environment.ERAFT_TOKEN_FILE || undefined);
 }
 
-/** @throws UsageError */
+/**
+ * Parses the value of the flag or argument `name`.
+ *
+ * @throws UsageError unless `text` is an integer in [min, max].
+ */
 export function wholeNumber(name: string, given: string, least: number, most = Number.MAX_SAFE_INTEGER): number {
   const value = /^-?\d+$/.test(given) ? Number(given) : Number.NaN;
   if (Number.isSafeInteger(value) && value >= least && value <= most) return value;
   const range = most === Number.MAX_SAFE_INTEGER ? `of at least ${least}` : `from ${least} to ${most}`;
   throw new UsageError(
-    `bad value ${JSON.stringify(given)} for ${name}`,
-    `it must be a whole number ${range}`,
-    'correct it',
+    `invalid value ${JSON.stringify(given)} for ${name}`,
+    `it must be an integer ${range}`,
+    'correct the value',
   );
 }
 
-/** How many nodes are to have something. @throws UsageError */
+/**
+ * Parses a number of voters or replicas.
+ *
+ * @throws UsageError unless it is odd and at most `VOTERS_MAX`.
+ */
 export function oddNumber(name: string, given: string): number {
   const count = wholeNumber(name, given, 1, VOTERS_MAX);
   if (count % 2 === 1) return count;
-  throw new UsageError(`${count} for ${name}`, 'an even number tolerates no more failures', 'give an odd number');
+  throw new UsageError(`invalid value ${count} for ${name}`, 'an even number tolerates no more failures than the odd number below it', 'use an odd number');
 }
 
-/** Connects, runs `work`, and leaves nothing behind. */
+/** Connects a client, runs `action`, and closes the client. */
 export async function withClient<R>(
   flags: ClientFlags,
   io: Io,
@@ -118,11 +127,14 @@ export async function withClient<R>(
   }
 }
 
-/** The usual advice for this code is `eraft status`, which would reach nobody either. */
+/**
+ * Replaces the default advice for ERAFT_UNAVAILABLE, which is to run `eraft status`: that command would fail to connect
+ * too.
+ */
 function explainUnreached(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_UNAVAILABLE') return cause;
   const advice =
-    'start eraft (eraft serve, or eraft cluster), or name running nodes with --endpoints. If they are still starting, call again';
+    'start eraft (eraft serve or eraft cluster), or specify running nodes with --endpoints. If the nodes are still starting, retry';
   return new EraftError(cause.code, `${cause.message}\n  do:   ${advice}`, { cause });
 }
 
@@ -134,27 +146,27 @@ export interface EncodingFlags {
   readonly json?: boolean;
 }
 
-/** @throws UsageError for more than one */
+/** @throws UsageError if more than one encoding flag is set. */
 export function encodingOf({ hex, base64, json }: EncodingFlags): Encoded | 'json' {
   const chosen = [hex && 'hex', base64 && 'base64', json && 'json'].filter((each) => typeof each === 'string');
   if (chosen.length > 1) {
     throw new UsageError(
-      `--${chosen.join(' and --')} together`,
-      'a value can be printed in one way only',
-      'choose one',
+      `--${chosen.join(' and --')} cannot be combined`,
+      'only one output format can be used',
+      'remove all but one of these flags',
     );
   }
   return (chosen[0] as 'hex' | 'base64' | 'json' | undefined) ?? 'text';
 }
 
-/** A key as it was typed; with --hex-key as its bytes. */
+/** Returns the key argument unchanged, or its decoded bytes if --hex-key is set. */
 export function keyOf(given: string, hexKey: boolean | undefined): string | Uint8Array {
   if (hexKey !== true) return given;
   if (/^([0-9a-fA-F]{2})+$/.test(given)) return new Uint8Array(Buffer.from(given, 'hex'));
   throw new UsageError(
     `the key ${JSON.stringify(given)} is not hexadecimal`,
-    '--hex-key was given',
-    'write two digits for each byte, as in 00ff',
+    '--hex-key is set',
+    'use two hexadecimal digits per byte, as in 00ff',
   );
 }
 
@@ -168,8 +180,8 @@ export interface RangeFlags {
 export function withRangeFlags(command: Command): Command {
   return command
     .option('--prefix <prefix>', 'only keys that start with this')
-    .option('--from <key>', 'only keys from this one on')
-    .option('--to <key>', 'only keys before this one');
+    .option('--from <key>', 'only keys greater than or equal to this key')
+    .option('--to <key>', 'only keys less than this key');
 }
 
 export function rangeOf(flags: RangeFlags): RangeOptions {
@@ -180,27 +192,27 @@ export function rangeOf(flags: RangeFlags): RangeOptions {
   return options;
 }
 
-/** For a scan or watch of a range. Its user may well have the right to read a part of it. */
+/** Explains ERAFT_FORBIDDEN for a range scan or watch, where the user may have permission for part of the range. */
 export function explainForbiddenRange(cause: unknown, { prefix, from, to }: RangeFlags): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_FORBIDDEN') return cause;
   const lines = [
-    `you may not read all keys${(prefix ?? from ?? to) === undefined ? '' : ' of this range'}`,
-    '  why:  this command needs the right to read its whole range. It does not skip keys',
-    '  do:   choose keys with --prefix. eraft user whoami shows which you may read',
+    `you do not have permission to read all keys${(prefix ?? from ?? to) === undefined ? '' : ' of this range'}`,
+    '  why:  this command needs read permission for its whole range; it does not skip forbidden keys',
+    '  do:   narrow the range with --prefix. eraft user whoami lists the prefixes that you may read',
   ];
   return new EraftError(cause.code, lines.join('\n'), { cause });
 }
 
-/** A value from the command line, from standard input (`-`), or from a file. */
+/** Reads a value from the argument, from standard input (if the argument is `-`), or from a file. */
 export async function valueBytes(given: string | undefined, file: string | undefined, io: Io): Promise<Uint8Array> {
   if (given !== undefined && file !== undefined) {
-    throw new UsageError('a value and --file together', 'there can be only one value', 'remove one of them');
+    throw new UsageError('a value argument and --file cannot be combined', 'both specify the value', 'remove one of them');
   }
   if (file !== undefined) return readValueFile(file);
   if (given === undefined) {
     throw new UsageError(
-      'no value',
-      'there is neither an argument nor --file',
+      'missing value',
+      'neither a value argument nor --file was given',
       "add the value, or '-' to read it from standard input",
     );
   }
@@ -214,7 +226,7 @@ function readValueFile(file: string): Uint8Array {
     throw new UsageError(
       `cannot read ${file}`,
       error instanceof Error ? error.message : String(error),
-      'name a readable file',
+      'specify a readable file',
     );
   }
 }

@@ -1,4 +1,4 @@
-// eraft status: what the replicas say of themselves, as a table or as JSON.
+// `eraft status`: prints the status of all nodes as a table or as JSON.
 
 import type { Command } from 'commander';
 import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
@@ -19,7 +19,7 @@ interface StatusFlags extends ClientFlags {
 }
 
 const HEAD = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied', 'log', 'store'];
-/** Once there are several shards. */
+/** Extra columns for a cluster that has several shards. */
 const HEAD_OF_SHARDS = ['shards', 'leads', 'behind'];
 
 function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[] {
@@ -44,7 +44,7 @@ function row(replica: ReplicaStatus, { leader, shards }: ClusterStatus): string[
   ];
 }
 
-/** What an operator should do something about, a line each. */
+/** Returns one line for each condition that needs an operator's attention. */
 function remarks(status: ClusterStatus): string[] {
   const { replicas } = status;
   const lines = [
@@ -55,22 +55,25 @@ function remarks(status: ClusterStatus): string[] {
     ...stuckLines(status),
   ];
   for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
-    if (tls?.problem !== undefined) lines.push(`replica ${id} goes on with its old TLS files: ${tls.problem}`);
-    if (tls?.optional) lines.push(`replica ${id}: TLS is optional, and ${tls.plainConnections} callers are without it`);
-    if (problem !== undefined) lines.push(`replica ${id}: ${problem}`);
-    if (diskFull === true) lines.push(`replica ${id}: the disk is full, so another replica leads if it has room`);
+    if (tls?.problem !== undefined) lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
+    if (tls?.optional) lines.push(`node ${id}: TLS is optional, and ${tls.plainConnections} connections do not use it`);
+    if (problem !== undefined) lines.push(`node ${id}: ${problem}`);
+    if (diskFull === true) lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
     for (const { id: peer, sending, outrun, refused, unreachable } of peers) {
-      if (refused !== undefined) lines.push(`replica ${id} and replica ${peer}: ${refused}`);
-      if (unreachable !== undefined) lines.push(`replica ${id} does not reach replica ${peer}: ${unreachable}`);
+      if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
+      if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);
       if (sending === 'snapshot')
-        lines.push(`replica ${peer} is getting a snapshot, because the others no longer have the log it needs`);
-      else if (outrun === true) lines.push(`replica ${peer} is so far behind that it will need a snapshot`);
+        lines.push(`node ${peer} is receiving a snapshot, because the log entries that it needs have been compacted`);
+      else if (outrun === true) lines.push(`node ${peer} is so far behind that it will need a snapshot`);
     }
   }
   return lines;
 }
 
-/** The status is what one replica sees. Others may reach a replica that it does not. */
+/**
+ * Returns whether any of the nodes reports a connection to node `id`. The `reachable` field alone is not enough,
+ * because it is the view of the one node that produced the status.
+ */
 function runs(id: number, replicas: readonly ReplicaStatus[]): boolean {
   return replicas.some(({ peers = [] }) => peers.some((peer) => peer.id === id && peer.connected));
 }
@@ -79,31 +82,38 @@ function linkRemarks({ replicas, answeredBy }: ClusterStatus): string[] {
   if (answeredBy === undefined) return [];
   const others = replicas.filter(({ id }) => id !== answeredBy);
   const hidden = replicas.filter(({ id, reachable }) => !reachable && runs(id, others));
-  return hidden.map(({ id }) => `replica ${id} runs, but replica ${answeredBy} does not reach it: run eraft doctor`);
+  return hidden.map(({ id }) => `node ${id} is running, but node ${answeredBy} cannot reach it: run eraft doctor`);
 }
 
-/** The shards of a node that is away go to others by themselves. Its vote does not. */
+/**
+ * Warns about unreachable voters that a learner could replace. Their shards move to other nodes automatically, but
+ * their votes in the meta group do not.
+ */
 function voterRemarks({ replicas, learners = [], shards = [] }: ClusterStatus): string[] {
-  if (learners.length === 0 || shards.some(({ leader }) => !leader)) return []; // then no node can leave
+  // A node cannot be removed while a shard has no leader.
+  if (learners.length === 0 || shards.some(({ leader }) => !leader)) return [];
   const away = replicas.filter(({ id, reachable }) => !reachable && !learners.includes(id) && !runs(id, replicas));
   return away.map(
     ({ id }) =>
-      `replica ${id} votes, and is away: start it, or have another one vote instead (eraft node remove ${id})`,
+      `node ${id} is a voter and is unreachable: start it, or run eraft node remove ${id} so that another node becomes a voter`,
   );
 }
 
-/** Who keeps the feature level from rising. */
+/** Lists the nodes that prevent the feature level from being raised. */
 function levelRemark({ featureLevel = 0, replicas }: ClusterStatus): string[] {
   const next = Math.max(...replicas.map(({ featureLevelMax = 0 }) => featureLevelMax));
   const late = replicas.filter(({ featureLevelMax = 0 }) => featureLevelMax < next);
   if (next <= featureLevel || late.length === 0) return [];
   const whys = late.map(({ id, reachable, version }) =>
-    reachable ? `replica ${id} runs eraft ${version}` : `replica ${id} cannot be reached`,
+    reachable ? `node ${id} runs eraft ${version}` : `node ${id} is unreachable`,
   );
-  return [`feature level ${next} comes into force when all replicas understand it: ${whys.join(', ')}`];
+  return [`feature level ${next} takes effect when all nodes support it: ${whys.join(', ')}`];
 }
 
-/** All shards; of many, those that somebody might want to know of. */
+/**
+ * Lists the shards. If there are more than `SHARDS_SHOWN_MAX`, lists only those that are unavailable, leaderless or
+ * moving.
+ */
 function shardLines({ shards = [], shardCount = 0, replicas }: ClusterStatus): string[] {
   if (shardCount === 0) return [];
   const away = replicas.filter(({ reachable }) => !reachable).map(({ id }) => id);
@@ -114,7 +124,7 @@ function shardLines({ shards = [], shardCount = 0, replicas }: ClusterStatus): s
     shardCount === 1 ? '1 shard' : `${shardCount} shards`,
     ...(moving.length > 0 ? [`${moving.length} moving`] : []),
     ...(leaderless.length > 0 ? [`${leaderless.length} without a leader`] : []),
-    ...(unusable.length > 0 ? [`${unusable.length} CANNOT BE USED`] : []),
+    ...(unusable.length > 0 ? [`${unusable.length} UNAVAILABLE`] : []),
   ].join(', ');
   if (shardCount <= SHARDS_SHOWN_MAX) return ['', counts, ...shardTable(shards, true, away)];
   const special = [...new Set([...unusable, ...leaderless, ...moving])].slice(0, SHARDS_SHOWN_MAX);
@@ -130,12 +140,15 @@ export function statusTable(status: ClusterStatus): string {
   for (const replica of [...status.replicas].sort((a, b) => a.id - b.id)) rows.push(row(replica, status));
   const leader = status.leader === null ? 'no leader' : `leader ${status.leader}`;
   const { clusterId, featureLevel = '-' } = status;
-  const cluster = clusterId === '' ? 'a cluster that has not formed yet' : `cluster ${clusterId}`;
+  const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
   return `${[`${cluster}, ${leader}${level}`, ...tableOf(rows), ...remarks(status), ...shardLines(status), ...limitLines(status)].join('\n')}\n`;
 }
 
-/** Over HTTP, since a cluster that has not formed takes no clients yet. Of several answers, the one that says most. */
+/**
+ * Fetches the status from all endpoints and merges the responses. It uses HTTP because a cluster that has not formed
+ * yet accepts no client connections.
+ */
 async function askedOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus | undefined> {
   const options = {
     timeoutMs: Math.min(timeoutOf(flags, io), HTTP_MS_MAX),
@@ -150,13 +163,19 @@ async function askedOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus 
   return bestOf(found);
 }
 
-/** Who follows a leader knows best, then who belongs to a cluster at all, then who reaches most. */
+/**
+ * Scores how informative a status is. Knowing a leader counts most, then having a cluster id, then the number of
+ * reachable nodes.
+ */
 function worthOf({ leader, clusterId, replicas }: ClusterStatus): number {
   const knows = (leader === null ? 0 : 2) + (clusterId === '' ? 0 : 1);
   return knows * (replicas.length + 1) + replicas.filter(({ reachable }) => reachable).length;
 }
 
-/** The answer that says most. Whom that one does not reach, because it was refused, say, may have answered as well. */
+/**
+ * Returns the most informative status. A node that is unreachable in it is filled in from the other statuses, because
+ * that node may have responded directly.
+ */
 export function bestOf(found: readonly ClusterStatus[]): ClusterStatus | undefined {
   const [best] = [...found].sort((a, b) => worthOf(b) - worthOf(a));
   if (best === undefined) return undefined;
@@ -172,7 +191,8 @@ async function statusAt(endpoint: string, options: GetOptions): Promise<ClusterS
     const answer = await httpGet(endpoint, '/v1/status', options);
     return answer.status === 200 ? parseClusterStatus(answer.body) : undefined;
   } catch {
-    return undefined; // another one may answer; if none does, the client says why
+    // Another endpoint may respond. If none does, the fallback to a client connection reports the error.
+    return undefined;
   }
 }
 
@@ -183,7 +203,7 @@ async function status(flags: StatusFlags, io: Io): Promise<ExitCode> {
 }
 
 export function addStatus(program: Command, io: Io, run: (action: Action) => void): void {
-  withClientFlags(program.command('status').description('show all replicas, their roles and their progress'))
+  withClientFlags(program.command('status').description('show the role and replication progress of every node'))
     .option('--json', 'print JSON')
     .action((flags: StatusFlags) => run(() => status(flags, io)));
 }

@@ -1,4 +1,4 @@
-// eraft user: who may use the cluster, and with which tokens.
+// `eraft user`: manages users, their permissions and their tokens.
 import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
 import type { Action } from '../exit.js';
@@ -7,15 +7,15 @@ import { type Io, tableOf, write } from '../io.js';
 import { type ClientFlags, wholeNumber, withClient, withClientFlags } from './shared.js';
 
 const LIMITS = {
-  requestsPerSecond: ['--requests-per-second', 'keys read or written in a second'],
-  bytesPerSecond: ['--bytes-per-second', 'bytes of requests and answers in a second'],
+  requestsPerSecond: ['--requests-per-second', 'keys read or written per second'],
+  bytesPerSecond: ['--bytes-per-second', 'request and response bytes per second'],
   connections: ['--connections', 'connections'],
   watches: ['--watches', 'watches and subscriptions'],
 } as const;
 const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const EXPIRES = [
   '--expires <time>',
-  'the token ends after this time, as in 90d, 12h, 5m or 30s (default: never)',
+  'lifetime of the token, such as 90d, 12h, 5m or 30s (default: it never expires)',
 ] as const;
 
 interface UserFlags extends ClientFlags, Partial<Omit<Rights, 'limits'>>, Partial<Record<keyof typeof LIMITS, string>> {
@@ -27,23 +27,23 @@ interface UserFlags extends ClientFlags, Partial<Omit<Rights, 'limits'>>, Partia
 interface Printed {
   readonly json: unknown;
   readonly text: string;
-  /** For standard error. */
+  /** A message for stderr. */
   readonly remark?: string;
 }
 
-/** What is wrong with the arguments is said before anybody is asked. */
+/** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
 type Reading = (flags: UserFlags, name: string, id: string) => (users: Users) => Promise<Printed>;
 
 function withRights(command: Command): Command {
   const more = (prefix: string, before: string[] = []): string[] => [...before, prefix];
   command
-    .option('--read <prefix>', "may read and watch the keys that start so; '' is all keys; may be repeated", more)
-    .option('--write <prefix>', 'may read and write them; may be repeated', more)
-    .option('--monitor', 'may see metrics, status, nodes and shards')
-    .option('--admin', 'may do everything')
-    .option('--certificate', 'is let in with a client certificate of its name');
+    .option('--read <prefix>', "allow reading and watching keys with this prefix ('' for all keys); can be repeated", more)
+    .option('--write <prefix>', 'allow reading and writing keys with this prefix; can be repeated', more)
+    .option('--monitor', 'allow viewing metrics, status, nodes and shards')
+    .option('--admin', 'allow all operations')
+    .option('--certificate', 'allow authentication with a client certificate issued for the user name');
   for (const [flag, what] of Object.values(LIMITS))
-    command.option(`${flag} <number>`, `at most so many ${what}, at each node`);
+    command.option(`${flag} <number>`, `maximum number of ${what}, on each node`);
   return command;
 }
 
@@ -51,9 +51,9 @@ function rightsOf(flags: UserFlags): Rights {
   const { read = [], write = [], monitor = false, admin = false, certificate = false } = flags;
   if (read.length + write.length === 0 && !monitor && !admin)
     throw new UsageError(
-      'no rights',
-      'the user could do nothing',
-      'name all that it may do: --read, --write, --monitor or --admin',
+      'no permissions were specified',
+      'the user would not be able to do anything',
+      'specify all permissions of the user with --read, --write, --monitor or --admin',
     );
   const limits = Object.entries(LIMITS).flatMap(([name, [flag]]) => {
     const given = flags[name as keyof typeof LIMITS];
@@ -68,7 +68,7 @@ function timesOf({ expires, retire }: UserFlags): TokenTimes {
     const [, count, unit = ''] = /^(\d{1,4})([smhd])$/.exec(given) ?? [];
     if (Number(count) >= least) return Number(count) * (UNIT_MS[unit] ?? 0);
     const why = `it must be a number from ${least} to 9999 with a unit`;
-    throw new UsageError(`bad value ${JSON.stringify(given)} for ${flag}`, why, 'write it as in 90d, 12h, 5m or 30s');
+    throw new UsageError(`invalid value ${JSON.stringify(given)} for ${flag}`, why, 'use a duration such as 90d, 12h, 5m or 30s');
   };
   return { ttlMs: msOf('--expires', expires, 1), retireMs: msOf('--retire', retire, 0) };
 }
@@ -88,19 +88,19 @@ function table(users: readonly User[]): string {
     const ways = [...(user.certificate ? ['certificate'] : []), ...user.tokens.map(tokenText)];
     return [user.name, ...[[...roles, ...keys], limits, ways].map((cell) => cell.join(', ') || '-')];
   });
-  return `${tableOf([['name', 'rights', 'limits', 'tokens'], ...rows]).join('\n')}\n`;
+  return `${tableOf([['name', 'permissions', 'quotas', 'tokens'], ...rows]).join('\n')}\n`;
 }
 
 function shown(user: User): Printed {
   return { json: user, text: table([user]) };
 }
 
-/** The token alone goes to standard output, so that a file or a variable can take it. */
+/** Only the token goes to stdout, so that it can be redirected to a file or captured in a variable. */
 function handedOut(name: string, issued: IssuedToken): Printed {
   return {
     json: issued,
     text: `${issued.token}\n`,
-    remark: `token ${tokenText(issued)} of ${name}. Keep it: it cannot be shown again`,
+    remark: `issued token ${tokenText(issued)} for ${name}. Save it now: it cannot be shown again`,
   };
 }
 
@@ -114,7 +114,7 @@ const done = (remark: string): Printed => ({ json: { ok: true }, text: '', remar
 const add: Reading = (flags, name) => {
   const [rights, times] = [rightsOf(flags), timesOf(flags)];
   if (rights.certificate && times.ttlMs !== undefined)
-    throw new UsageError('--certificate and --expires together', 'such a user gets no token', 'remove --expires');
+    throw new UsageError('--certificate and --expires cannot be combined', 'no token is issued for a user that is added with --certificate', 'remove --expires');
   return async (users) => {
     const user = await users.add(name, rights);
     return rights.certificate ? shown(user) : handedOut(name, await users.issue(name, times));
@@ -132,12 +132,12 @@ const token: Reading = (flags, name) => {
 };
 
 const list: Reading = () => (users) => users.list().then((json) => ({ json, text: table(json) }));
-const revoke: Reading = (_, name, id) => (users) => users.revoke(name, id).then(() => done(`token ${id} is revoked`));
-const remove: Reading = (_, name) => (users) => users.remove(name).then(() => done(`${name} is removed`));
+const revoke: Reading = (_, name, id) => (users) => users.revoke(name, id).then(() => done(`revoked token ${id}`));
+const remove: Reading = (_, name) => (users) => users.remove(name).then(() => done(`removed user ${name}`));
 const whoami: Reading = () => (users) => users.whoami().then(self);
 
 export function addUser(program: Command, io: Io, run: (action: Action) => void): void {
-  const user = program.command('user').description('show, add and remove users, their rights and their tokens');
+  const user = program.command('user').description('manage users, their permissions and their tokens');
   const command = (usage: string, about: string, read: Reading): Command => {
     const made = withClientFlags(user.command(usage).description(about)).option('--json', 'print JSON');
     return made.action(() =>
@@ -151,15 +151,15 @@ export function addUser(program: Command, io: Io, run: (action: Action) => void)
       }),
     );
   };
-  command('list', 'show all users', list);
+  command('list', 'list all users', list);
   withRights(command('add <name>', 'add a user, and print its first token (none with --certificate)', add)).option(
     ...EXPIRES,
   );
-  withRights(command('set <name>', 'replace all rights and limits of a user; its tokens stay', set));
-  command('token <name>', 'print a further token of a user', token)
+  withRights(command('set <name>', 'replace all permissions and quotas of a user; its tokens remain valid', set));
+  command('token <name>', 'issue and print an additional token for a user', token)
     .option(...EXPIRES)
-    .option('--retire <time>', 'its other tokens end after this time; 0s: now (default: they stay)');
-  command('revoke <name> <id>', 'end one token, and the connections that were made with it', revoke);
-  command('remove <name>', 'remove a user with its tokens and connections', remove);
-  command('whoami', 'show who you are, and what you may do', whoami);
+    .option('--retire <time>', 'expire the other tokens of the user after this time; 0s is immediately (default: keep them)');
+  command('revoke <name> <id>', 'revoke a token and close the connections that use it', revoke);
+  command('remove <name>', 'remove a user, revoke its tokens and close its connections', remove);
+  command('whoami', 'show the current user and its permissions', whoami);
 }

@@ -1,4 +1,4 @@
-// eraft watch.
+// `eraft watch`: prints changes to keys as they happen.
 
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
@@ -26,21 +26,24 @@ interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
   readonly cursor?: string;
 }
 
-/** Going to another node takes less. */
+/** A disconnection is reported only after this long, so that a normal failover to another node stays silent. */
 const OUTAGE_MS = 2_000;
 
-/** A watch waits for as long as the cluster is away: that must not look like a time without changes. */
+/**
+ * Reports lost connections on stderr. A watch waits indefinitely for the cluster, so an outage would otherwise look
+ * like a period without changes.
+ */
 function tellOutages(client: Client, { stderr }: Io): void {
   let timer: NodeJS.Timeout | undefined;
   let isTold = false;
   const tell = (): void => {
     isTold = true;
-    stderr.write('eraft: the connection is lost; the watch waits for its cluster. After a restore, start it again\n');
+    stderr.write('eraft: connection lost; waiting for the cluster. If the cluster was restored from a backup, restart this command\n');
   };
   client.on('state', (state) => {
     clearTimeout(timer);
     if (state === 'connecting') timer = setTimeout(tell, OUTAGE_MS).unref();
-    if (state === 'connected' && isTold) stderr.write('eraft: connected again; the watch goes on where it was\n');
+    if (state === 'connected' && isTold) stderr.write('eraft: reconnected; the watch resumes where it left off\n');
     isTold = false;
   });
 }
@@ -56,7 +59,7 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
         if (!(await write(io.stdout, linesOf(batch, how)))) return;
     } catch (error) {
       if (error instanceof TypeError || error instanceof RangeError)
-        throw new UsageError('cannot watch that', error.message, 'eraft watch --help lists the options');
+        throw new UsageError('invalid watch options', error.message, 'eraft watch --help lists the options');
       throw key === undefined ? explainForbiddenRange(error, flags) : error;
     }
   });
@@ -72,13 +75,13 @@ function linesOf({ changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>, how: 
 }
 
 export function addWatch(program: Command, io: Io, run: (action: Action) => void): void {
-  withRangeFlags(withClientFlags(program.command('watch').argument('[key]', 'only this key')))
+  withRangeFlags(withClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
     .description('print changes as they happen, until Ctrl-C')
-    .option('--initial', "first print the keys as they are, then 'ready'")
-    .option('--cursor <cursor>', 'go on behind this cursor of --json')
-    .option('--hex', 'print bytes as hexadecimal digits')
+    .option('--initial', "first print the current keys and values, followed by 'ready'")
+    .option('--cursor <cursor>', 'resume after this cursor, taken from earlier --json output')
+    .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print a line of JSON for each batch of changes, with revisions and the cursor')
-    .option('--hex-key', 'keys are given as hexadecimal digits')
+    .option('--hex-key', 'parse key arguments as hexadecimal')
     .action((key: string | undefined, flags: WatchFlags) => run(() => watch(key, flags, io)));
 }

@@ -1,4 +1,4 @@
-// eraft put, append, delete, increment, cas and touch.
+// The write commands: `eraft put`, `append`, `delete`, `increment`, `cas` and `touch`.
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
 import type { Condition, Expiring } from '../../client/key-value.js';
@@ -21,7 +21,7 @@ interface CasFlags extends WriteFlags {
   readonly ifPresent?: boolean;
 }
 
-/** Prints facts as JSON, or as one line of words. */
+/** Prints `json` if --json is set, and `text` otherwise. */
 async function tell(io: Io, flags: WriteFlags, facts: Readonly<Record<string, unknown>>, words: string): Promise<void> {
   await write(io.stdout, flags.json === true ? `${JSON.stringify(facts)}\n` : `${words}\n`);
 }
@@ -70,7 +70,7 @@ async function touch(given: string, ms: string, flags: WriteFlags, io: Io): Prom
   return ok ? EXIT.ok : EXIT.notFound;
 }
 
-/** @throws UsageError unless exactly one condition was given */
+/** @throws UsageError unless exactly one condition flag is set. */
 function conditionOf(key: string | Uint8Array, flags: CasFlags): Condition {
   const found: Condition[] = [];
   if (flags.ifRevision !== undefined) found.push({ key, revision: wholeNumber('--if-revision', flags.ifRevision, 0) });
@@ -82,7 +82,7 @@ function conditionOf(key: string | Uint8Array, flags: CasFlags): Condition {
   throw new UsageError(
     found.length === 0 ? 'no condition' : `${found.length} conditions`,
     'cas needs exactly one condition',
-    'give --if-revision, --if-value, --if-absent or --if-present',
+    'specify one of --if-revision, --if-value, --if-absent and --if-present',
   );
 }
 
@@ -105,7 +105,7 @@ async function compareAndSwap(given: string, value: string | undefined, flags: C
 function withWriteFlags(command: Command, hasValue: boolean): Command {
   withClientFlags(command)
     .option('--json', 'print JSON')
-    .option('--hex-key', 'the key is written in hexadecimal digits');
+    .option('--hex-key', 'parse the key as hexadecimal');
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
@@ -117,17 +117,17 @@ export function addWrites(program: Command, io: Io, run: (action: Action) => voi
     .option('--ttl-ms <ms>', expires)
     .action((key: string, given: string | undefined, flags: WriteFlags) => run(() => put(key, given, flags, io)));
   withWriteFlags(program.command('append').argument('<key>').argument('[value]', value), true)
-    .description('add to the end of a value')
+    .description('append to the value of a key')
     .action((key: string, given: string | undefined, flags: WriteFlags) => run(() => append(key, given, flags, io)));
   withWriteFlags(program.command('delete').argument('<key>'), false)
-    .description('delete a key; it is no error if it does not exist')
+    .description('delete a key; succeeds even if the key does not exist')
     .action((key: string, flags: WriteFlags) => run(() => remove(key, flags, io)));
   withWriteFlags(
-    program.command('increment').argument('<key>').argument('[by]', 'a whole number, also a negative one (default 1)'),
+    program.command('increment').argument('<key>').argument('[by]', 'the integer to add; may be negative (default 1)'),
     false,
   )
-    .description('add to a number and print it')
-    .option('--ttl-ms <ms>', `${expires}, unless it has a time already`)
+    .description('add to the integer stored at a key and print the result')
+    .option('--ttl-ms <ms>', `${expires}, unless it already has a TTL`)
     .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
   withWriteFlags(
     program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"),

@@ -1,4 +1,5 @@
-// The kinds of values that options have: how each is read from text and shown again.
+// The types of configuration options. Each type parses a value from a flag, an environment variable or a file, and
+// formats it for display.
 import { type Labels, objectionToLabels } from '../../base/labels.js';
 import { parseHostPort } from '../../transport/address.js';
 
@@ -6,11 +7,11 @@ export type Peers = Readonly<Record<number, string>>;
 export type Value = string | number | boolean | Peers | Labels;
 
 export interface Kind {
-  /** Shown in help: `--cache-bytes <bytes>`. Empty for a flag without a value. */
+  /** The placeholder in the help text, as in `--cache-bytes <bytes>`. Empty for a boolean flag. */
   readonly placeholder: string;
-  /** The flag may be given several times, each with a part of the value. */
+  /** If set, the flag may be repeated, and its values are joined with commas. */
   readonly repeats?: true;
-  /** @throws Error whose message says what the value must look like */
+  /** @throws Error with a message that describes the expected format and reads as a predicate: "must be a path". */
   parse(value: unknown): Value;
   show(value: Value): string;
 }
@@ -24,7 +25,7 @@ const plain = (value: Value): string => String(value);
 
 export const text: Kind = { placeholder: '<text>', parse: (value) => textOf(value, 'text'), show: plain };
 export const path: Kind = { placeholder: '<path>', parse: (value) => textOf(value, 'a path'), show: plain };
-/** Never shown, nor repeated in an error. */
+/** A secret is never printed, not even in an error message. */
 export const secret: Kind = { placeholder: '<token>', parse: (value) => textOf(value, 'text'), show: () => '(hidden)' };
 
 export const address: Kind = {
@@ -52,9 +53,9 @@ export const flag: Kind = {
   show: plain,
 };
 
-/** @param least - the smallest that makes sense; what is too small for other options is said by what uses it */
+/** @param min - The smallest valid value. Constraints between options are validated by the code that uses them. */
 export function integer(least: number, placeholder = '<number>'): Kind {
-  const wanted = `must be a whole number of at least ${least}`;
+  const wanted = `must be an integer of at least ${least}`;
   return {
     placeholder,
     parse(value) {
@@ -70,7 +71,7 @@ export const milliseconds = integer(1, '<ms>');
 
 const UNITS: Readonly<Record<string, number>> = { '': 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3 };
 
-/** `67108864` or `64MiB`. */
+/** A size in bytes, such as `67108864` or `64MiB`. */
 export function bytes(least: number): Kind {
   return {
     placeholder: '<bytes>',
@@ -78,7 +79,7 @@ export function bytes(least: number): Kind {
       const [, digits, unit = ''] = /^(-?\d+)\s*(KiB|MiB|GiB)?$/.exec(String(value)) ?? [];
       const number = digits === undefined ? Number.NaN : Number(digits) * (UNITS[unit] ?? Number.NaN);
       if (!Number.isSafeInteger(number) || number < least) {
-        throw new Error(`must be bytes, at least ${least}, as in 67108864 or 64MiB`);
+        throw new Error(`must be a size of at least ${least} bytes, such as 67108864 or 64MiB`);
       }
       return number;
     },
@@ -100,7 +101,7 @@ export function choice(...names: readonly string[]): Kind {
   };
 }
 
-/** `1=host:port,2=host:port`, or in a file a table of the same. */
+/** A peer list: `1=host:port,2=host:port`, or a table with the same pairs in a configuration file. */
 export const peers: Kind = {
   placeholder: '<id=host:port,…>',
   parse(value) {
@@ -108,12 +109,12 @@ export const peers: Kind = {
     for (const [name, where] of pairsOf(value, 'id=host:port')) {
       const id = Number(name);
       if (!/^\d+$/.test(name) || id < 1 || id > 0xffff_ffff)
-        throw new Error(`has the id ${JSON.stringify(name)}; ids are whole numbers from 1`);
-      if (id in found) throw new Error(`names replica ${id} twice`);
+        throw new Error(`contains the invalid node id ${JSON.stringify(name)}; ids are integers from 1 to 4294967295`);
+      if (id in found) throw new Error(`lists node ${id} twice`);
       try {
         parseHostPort(where);
       } catch {
-        throw new Error(`gives replica ${id} the address ${JSON.stringify(where)}; it must be host:port`);
+        throw new Error(`has the invalid address ${JSON.stringify(where)} for node ${id}; an address must be host:port`);
       }
       found[id] = where;
     }
@@ -122,7 +123,7 @@ export const peers: Kind = {
   show: showPairs,
 };
 
-/** `zone=a,machine=m1`, or in a file a table of the same. */
+/** Node labels: `zone=a,machine=m1`, or a table with the same pairs in a configuration file. */
 export const labels: Kind = {
   placeholder: '<name=value>',
   repeats: true,
@@ -141,7 +142,7 @@ function showPairs(value: Value): string {
     .join(',');
 }
 
-/** @param form - of one pair */
+/** @param pairSyntax - The syntax of one pair, such as `name=value`, for error messages. */
 function pairsOf(value: unknown, form: string): [string, string][] {
   if (typeof value === 'object' && value !== null && !Array.isArray(value))
     return Object.entries(value).map(([name, told]) => [name, String(told)]);

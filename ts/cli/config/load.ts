@@ -1,4 +1,5 @@
-// Joins flags, environment, file and defaults into one configuration that knows where each value comes from.
+// Merges flags, environment variables, the configuration file and defaults, in that order of precedence, and records
+// the source of each value.
 import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
 import { nearest } from '../../base/nearest.js';
@@ -8,22 +9,24 @@ import { flagOf, OPTIONS, type Option, variableOf } from './options.js';
 
 export interface Setting {
   readonly option: Option;
-  /** undefined: not given, and without a default of its own. */
+  /** Undefined if the option is not set and has no default. */
   readonly value: Value | undefined;
-  /** `flag --listen`, `environment ERAFT_LISTEN`, `file eraft.toml`, `default`. */
+  /**
+   * The origin of the value, for messages: `flag --listen`, `environment ERAFT_LISTEN`, `file eraft.toml` or `default`.
+   */
   readonly source: string;
 }
 
 export type Settings = ReadonlyMap<string, Setting>;
 
 export interface Sources {
-  /** Option name to the value given as a flag. */
+  /** The values of command-line flags, by option name. */
   readonly flags: Readonly<Record<string, unknown>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly file?: string | undefined;
 }
 
-/** @throws UsageError for an unknown key, a bad value, a file that cannot be read */
+/** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
 export function loadSettings(sources: Sources): Settings {
   const file = sources.file === undefined ? {} : readFile(sources.file);
   const settings = new Map<string, Setting>();
@@ -43,18 +46,18 @@ export function loadSettings(sources: Sources): Settings {
 function setting(option: Option, given: unknown, source: string): Setting {
   if (typeof given === 'string' && given.includes('PRIVATE KEY-----'))
     throw new UsageError(
-      `${option.name} (${source}) holds a private key`,
-      'options are shown to people',
-      'name its file',
+      `${option.name} (${source}) contains a private key`,
+      'option values can be printed, which would expose the key',
+      'set the option to the path of the key file',
     );
   try {
     return { option, value: option.kind.parse(given), source };
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);
     throw new UsageError(
-      `bad value ${option.kind === secret ? secret.show('') : JSON.stringify(given)} for ${option.name} (${source})`,
+      `invalid value ${option.kind === secret ? secret.show('') : JSON.stringify(given)} for ${option.name} (${source})`,
       `it ${why}`,
-      `correct it. ${option.name}: ${option.about}`,
+      `correct the value. ${option.name}: ${option.about}`,
     );
   }
 }
@@ -67,7 +70,7 @@ function readFile(path: string): Record<string, unknown> {
     throw new UsageError(
       `cannot read the configuration file ${path}`,
       reason(error),
-      'name a readable file with --config',
+      'specify a readable file with --config',
     );
   }
   const format = path.endsWith('.json') ? 'JSON' : 'TOML';
@@ -77,13 +80,14 @@ function readFile(path: string): Record<string, unknown> {
   } catch (error) {
     throw new UsageError(
       `the configuration file ${path} is not valid ${format}${error instanceof TomlError ? ` in line ${error.line}` : ''}`,
-      reason(error).replace(/, (\.{3})?".*/, ''), // JSON.parse quotes the file, which may hold a token
-      'correct it, and save it as UTF-8; files ending in .json are JSON, all others TOML',
+      // Strip the excerpt that JSON.parse quotes from the file, because it may contain a token.
+      reason(error).replace(/, (\.{3})?".*/, ''),
+      'correct the file and save it as UTF-8; a file that ends in .json is parsed as JSON, any other as TOML',
     );
   }
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
     throw new UsageError(
-      `the configuration file ${path} holds no options`,
+      `the configuration file ${path} has the wrong structure`,
       `it must be a table, not ${Array.isArray(content) ? 'a list' : 'a single value'}`,
       'see docs/configuration.md',
     );
@@ -104,16 +108,19 @@ function readFile(path: string): Record<string, unknown> {
 function insteadOf(key: string, value: unknown, names: readonly string[]): string {
   const inside = typeof value === 'object' && value !== null ? Object.keys(value) : [];
   if (inside.some((name) => names.includes(name))) {
-    return `write ${inside.join(', ')} at the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
+    return `move ${inside.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
   }
   const close = nearest(key, names);
   return close === undefined ? 'see docs/configuration.md for all options' : `did you mean ${close}?`;
 }
 
-/** Options that are tables. */
+/** The options whose values are tables. */
 const SECTIONS = ['peers', 'label'];
 
-/** In TOML, everything below the line [peers] belongs to it. */
+/**
+ * Detects top-level options that were written below a TOML header such as `[peers]`, and so became part of that
+ * section.
+ */
 function checkSection(path: string, section: string, content: Record<string, unknown>, names: readonly string[]): void {
   const table = content[section];
   if (typeof table !== 'object' || table === null) return;
@@ -121,7 +128,7 @@ function checkSection(path: string, section: string, content: Record<string, unk
   if (lost.length === 0) return;
   throw new UsageError(
     `${lost.join(', ')} in ${path} is part of [${section}]`,
-    'a section goes on to the end of the file, or to the next section',
+    'a TOML section extends to the next section header or to the end of the file',
     `move ${lost.join(', ')} above the line [${section}]`,
   );
 }
@@ -130,7 +137,7 @@ function reason(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? '';
 }
 
-/** Variables of eraft that are no options of a replica. */
+/** Valid `ERAFT_*` variables that are not options of `eraft serve`. */
 const OTHER_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',
@@ -143,8 +150,8 @@ const OTHER_VARIABLES = [
 ];
 
 /**
- * Sentences about variables that look like misspelt ones. A warning, not an error: others may set ERAFT_… too
- * (Kubernetes sets ERAFT_PORT and ERAFT_SERVICE_HOST for a service named eraft).
+ * Returns a warning for each `ERAFT_*` variable that looks like a misspelled option. These are not errors, because
+ * other software may use the prefix too: Kubernetes sets ERAFT_PORT and ERAFT_SERVICE_HOST for a service named eraft.
  */
 export function suspiciousVariables(environment: Readonly<Record<string, string | undefined>>): string[] {
   const known = [...OPTIONS.map((option) => variableOf(option.name)), ...OTHER_VARIABLES];
@@ -156,12 +163,12 @@ export function suspiciousVariables(environment: Readonly<Record<string, string 
       known.map((each) => each.slice('ERAFT_'.length)),
     );
     if (close !== undefined)
-      warnings.push(`${name} in the environment is no option of eraft. Did you mean ERAFT_${close}?`);
+      warnings.push(`the environment variable ${name} is not an eraft option. Did you mean ERAFT_${close}?`);
   }
   return warnings;
 }
 
-/** A table of what is in force and where it comes from. */
+/** Formats the effective settings as a table of name, value and source. */
 export function printSettings(settings: Settings): string {
   const rows = [...settings.values()].map(({ option, value, source }) => {
     const shown = value === undefined ? '-' : option.kind.show(value);
@@ -172,7 +179,7 @@ export function printSettings(settings: Settings): string {
   return rows.map(([name, value, source]) => `${name.padEnd(first)}  ${value.padEnd(second)}  ${source}\n`).join('');
 }
 
-/** The same for programs. */
+/** Formats the effective settings as JSON, with secrets hidden. */
 export function settingsAsJson(settings: Settings): string {
   const entries = [...settings].map(
     ([name, { option, value = null, source }]) =>

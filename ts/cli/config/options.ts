@@ -1,5 +1,6 @@
-// Every option of a replica that is run by `eraft serve`: name, kind, default, meaning. docs/configuration.md is checked
-// against this table; flags (`--data-dir`), environment (`ERAFT_DATA_DIR`) and file keys (`dataDir`) follow from the name.
+// All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
+// configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
+// table.
 import { HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
 import { SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
@@ -26,7 +27,7 @@ export interface Option {
   readonly name: string;
   readonly group: Group;
   readonly kind: Kind;
-  /** undefined: none, or it follows from other options; `about` says so. */
+  /** Undefined if there is no default, or if it depends on other options. The description then explains it. */
   readonly default: Value | undefined;
   readonly about: string;
 }
@@ -50,130 +51,133 @@ function storage(name: keyof StorageTuning, kind: Kind, about: string): Option {
   return { name, group: 'storage', kind, default: STORAGE_DEFAULTS[name], about };
 }
 
-/** A process of its own may spend what its processors have to spare. A store in the user's process does not, unless told to. */
+/**
+ * The default busy-polling time of `eraft serve`, which can spend idle CPU time to lower latency. An embedded store
+ * shares the application's process, so it does not poll by default.
+ */
 export const SERVE_POLL_MICROS = 1_000;
 
 export const OPTIONS: readonly Option[] = [
-  general('replica', 'id', integer(1, '<id>'), 1, 'The id of this replica in `peers`.'),
+  general('replica', 'id', integer(1, '<id>'), 1, 'The id of this node in `peers`.'),
   general(
     'replica',
     'dataDir',
     path,
     './eraft-data',
-    'The data folder of this replica. Only one process can use it at a time.',
+    'The data directory of this node. Only one process can use it at a time.',
   ),
   general(
     'replica',
     'mustExist',
     flag,
     false,
-    'Refuse to start when `dataDir` holds no store, instead of making a new one there.',
+    'Refuse to start if `dataDir` contains no store, instead of creating a new one.',
   ),
   general(
     'replica',
     'peers',
     peers,
     undefined,
-    'The addresses of all replicas of the cluster, including this one. Without it: a single-node store.',
+    'The peer addresses of all nodes of the cluster, including this one. If not set, the node is a standalone store.',
   ),
   general(
     'replica',
     'join',
     text,
     undefined,
-    'Join a running cluster: where clients reach it, as host:port,… It is used while `dataDir` is empty. It needs `peerListen`.',
+    'Client addresses of a running cluster to join, as host:port,… Used only while `dataDir` is empty. Requires `peerListen`.',
   ),
   general(
     'replica',
     'clusterName',
     text,
     'eraft',
-    'Replicas with different names do not form a cluster. It can never be changed.',
+    'Nodes with different cluster names do not form a cluster. The name cannot be changed later.',
   ),
-  general('replica', 'auth', flag, false, 'Access control: only users are let in, by their tokens or certificates.'),
+  general('replica', 'auth', flag, false, 'Enable access control: clients must authenticate with a token or a certificate.'),
   general(
     'replica',
     'rootTokenFile',
     path,
     undefined,
-    'With `auth`: a file with at least 32 random characters. Who shows them as a token may do everything at this node.',
+    'With `auth`, a file that contains the root token: at least 32 random characters. This token grants all permissions on this node.',
   ),
-  general('replica', 'rootToken', secret, undefined, 'The same without a file.'),
+  general('replica', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
   general(
     'replica',
     'joinTokenFile',
     path,
     undefined,
-    'A file with the token of an administrator, for `join`. Default: the root token.',
+    'A file that contains an administrator token, used for `join`. Default: the root token.',
   ),
-  general('replica', 'joinToken', secret, undefined, 'The same without a file.'),
-  general('replica', 'listen', address, '127.0.0.1:2460', 'The address for clients. Port 0: the system chooses one.'),
+  general('replica', 'joinToken', secret, undefined, 'The join token itself, as an alternative to `joinTokenFile`.'),
+  general('replica', 'listen', address, '127.0.0.1:2460', 'The address to listen on for clients. With port 0, the system chooses a port.'),
   general(
     'replica',
     'peerListen',
     address,
     undefined,
-    'The address for the other replicas. Default: the address of this replica in `peers`. With it, others can join a single-node store.',
+    'The address to listen on for other nodes. Default: the address of this node in `peers`. Set it on a standalone store to let other nodes join.',
   ),
   general(
     'replica',
     'advertise',
     address,
     undefined,
-    'The address that clients are told to connect to. Default: `listen`.',
+    'The address of this node that is advertised to clients. Default: `listen`.',
   ),
   general(
     'replica',
     'redisListen',
     address,
     undefined,
-    'The address for clients of Redis, as in 127.0.0.1:6379. Without it, that protocol is off.',
+    'The address to listen on for Redis clients, such as 127.0.0.1:6379. If not set, the Redis protocol is disabled.',
   ),
   general(
     'replica',
     'redisAdvertise',
     address,
     undefined,
-    'The address that Redis clients are told by SENTINEL. Default: `redisListen`; for a wildcard, with the host of `advertise`.',
+    'The address that SENTINEL commands report to Redis clients. Default: `redisListen`, with the host of `advertise` in place of a wildcard host.',
   ),
   general(
     'replica',
     'label',
     labels,
     undefined,
-    'Where this node is: `machine=m1`, `zone=a`. The nodes of one shard are on different machines, and in different zones, as far as possible. Give the flag once for each.',
+    'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard are placed on different machines and in different zones where possible. Repeat the flag for each label.',
   ),
-  general('replica', 'insecure', flag, false, 'Listen beyond loopback even without TLS and access control.'),
-  general('replica', 'tlsCa', path, undefined, 'The authorities whose nodes and clients are believed, as a PEM file.'),
+  general('replica', 'insecure', flag, false, 'Allow listening on non-loopback addresses without TLS and access control.'),
+  general('replica', 'tlsCa', path, undefined, 'A PEM file with the certificate authorities that are trusted for nodes and clients.'),
   general(
     'replica',
     'tlsCert',
     path,
     undefined,
-    'The certificate of this node, as a PEM file. With it, every port speaks TLS. The TLS files are read again when they change.',
+    'A PEM file with the certificate of this node. Enables TLS on every port. The TLS files are reloaded when they change.',
   ),
-  general('replica', 'tlsKey', path, undefined, 'The private key of `tlsCert`, as a PEM file.'),
+  general('replica', 'tlsKey', path, undefined, 'A PEM file with the private key of `tlsCert`.'),
   general(
     'replica',
     'tlsOptional',
     flag,
     false,
-    'Take connections without TLS too, while a running cluster turns it on.',
+    'Also accept connections without TLS. Use this while enabling TLS on a running cluster.',
   ),
-  general('replica', 'tlsRequireClientCert', flag, false, 'Refuse clients without a certificate of `tlsCa`.'),
+  general('replica', 'tlsRequireClientCert', flag, false, 'Reject clients that have no certificate signed by `tlsCa`.'),
   general(
     'replica',
     'electionTimeoutMs',
     milliseconds,
     HOST_TIMES.electionTimeoutMs,
-    'A replica that hears nothing from a leader for this long, or up to twice as long, tries to become leader.',
+    'A follower starts an election after it has received nothing from the leader for a random time between this value and twice this value.',
   ),
   general(
     'replica',
     'heartbeatIntervalMs',
     milliseconds,
     HOST_TIMES.heartbeatIntervalMs,
-    'How often the leader tells the others that it is alive. At most a fifth of `electionTimeoutMs`.',
+    'The interval between heartbeats from the leader. At most a fifth of `electionTimeoutMs`.',
   ),
 
   general(
@@ -181,185 +185,185 @@ export const OPTIONS: readonly Option[] = [
     'logLevel',
     choice('debug', 'info', 'warn', 'error', 'silent'),
     'info',
-    'The least important messages to log.',
+    'The minimum level of the messages to log.',
   ),
   general(
     'logging',
     'logFormat',
     choice('auto', 'text', 'json'),
     'auto',
-    'How to write the log to standard error. `auto`: text on a terminal, JSON elsewhere.',
+    'The format of the log on standard error. `auto` uses text on a terminal, and JSON otherwise.',
   ),
   general(
     'logging',
     'logRepeatsMax',
     integer(1),
     REPEATS_MAX,
-    'Lines with the same message in ten seconds. Further ones are counted. Audit and debug lines have no limit.',
+    'Maximum log lines with the same message per ten seconds. Further lines are only counted. Audit and debug lines are not limited.',
   ),
 
-  storage('cacheBytes', size, 'Memory for data that is read often.'),
+  storage('cacheBytes', size, 'Memory for caching frequently read data.'),
   storage(
     'memtableBytes',
     size,
-    'Memory for new writes. They go to a file of the store when between half of it and all is used.',
+    'Memory for RocksDB memtables, which buffer new writes. They are flushed to disk when between half and all of it is used.',
   ),
   storage('compression', choice('lz4', 'zstd', 'none'), "Compression of the store's files."),
-  storage('segmentBytes', size, 'Largest size of one log file, at least 8.125 MiB. The first ones are smaller.'),
-  storage('tailBytes', size, 'How much of the newest log to keep in memory for slower replicas.'),
-  storage('readThreads', limit, 'Threads for reads that need the disk.'),
-  storage('directIo', flag, "Write the log without the system's page cache."),
+  storage('segmentBytes', size, 'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.'),
+  storage('tailBytes', size, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
+  storage('readThreads', limit, 'Number of threads for reads that go to disk.'),
+  storage('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
   general(
     'storage',
     'pollMicros',
     integer(0, '<µs>'),
     undefined,
-    `Threads look for work this long before they sleep, while it mostly comes that soon: idle processor time buys lower latency. From 0, never, to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
+    `How long threads busy-poll before they sleep, provided that recent waits were shorter than this. Trades idle CPU time for lower latency. From 0 (disabled) to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
   ),
-  storage('frameBytesMax', size, 'Log records are written together up to this size.'),
+  storage('frameBytesMax', size, 'Maximum size of one WAL frame, the batch of log records that is written together.'),
   storage(
     'inlineBytesMax',
     bytes(0),
-    'Smaller changes may be written to the store on the JavaScript thread. 0: never.',
+    'Apply batches below this size may be written to the store on the JavaScript thread. 0 disables this.',
   ),
-  storage('queueBytesMax', size, 'Log bytes that may wait for the disk. Beyond it: ERAFT_OVERLOADED.'),
-  storage('resultsBytesMax', size, 'Results of writes that may wait to be sent.'),
-  storage('answersBytesMax', size, 'Results of reads that may wait to be sent. Beyond it: ERAFT_OVERLOADED.'),
+  storage('queueBytesMax', size, 'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.'),
+  storage('resultsBytesMax', size, 'Maximum bytes of write results waiting to be sent.'),
+  storage('answersBytesMax', size, 'Maximum bytes of read results waiting to be sent. Further reads fail with ERAFT_OVERLOADED.'),
   storage(
     'flushLogBytes',
     size,
-    'After this much log at the latest, the store saves its memory to disk, so that old log can be deleted.',
+    'The store is flushed to disk at least once per this many log bytes, so that the log can be compacted.',
   ),
   storage(
     'viewsMax',
     limit,
-    'Scans with `snapshot` that may run at the same time within a shard, and as many over several. One client gets half.',
+    'Maximum concurrent scans with `snapshot` within one shard. Cross-shard scans have a separate limit of the same size. One client may use half.',
   ),
-  storage('viewIdleMs', milliseconds, 'A scan with `snapshot` ends when nobody asks for its next page for this long.'),
+  storage('viewIdleMs', milliseconds, 'A scan with `snapshot` expires if its next page is not requested within this time.'),
 
   replica(
     'proposalBytesMax',
     size,
-    'Unanswered writes that this replica holds, in bytes. Beyond it: ERAFT_OVERLOADED.',
+    'Maximum bytes of pending writes on this node. Further writes fail with ERAFT_OVERLOADED.',
   ),
-  replica('proposalFramesMax', limit, 'The same, counted in client batches.'),
+  replica('proposalFramesMax', limit, 'Maximum pending writes on this node, counted in client batches.'),
   replica(
     'readFramesMax',
     limit,
-    'Unanswered reads and scans, counted in client batches. As many again may wait for a revision, or for their client to read its answers.',
+    'Maximum pending reads and scans, counted in client batches. The same number again may wait for a revision, or for a client to read its responses.',
   ),
-  replica('readBytesMax', size, 'The same, in bytes.'),
+  replica('readBytesMax', size, 'Maximum bytes of pending reads and scans.'),
   replica(
     'watchersMax',
     limit,
-    'Watches and locks that wait for a change on this node. A watch counts once for each shard that it covers.',
+    'Maximum watches and lock waiters on this node. A watch counts once for each shard that it covers.',
   ),
-  replica('waitingFramesMax', limit, 'Requests that may wait until there is a leader.'),
-  replica('waitingBytesMax', size, 'The same, in bytes.'),
-  replica('forwardFramesMax', limit, 'Unanswered requests that were forwarded to the leader.'),
-  replica('peerQueueBytesMax', size, 'Bytes that may wait to be sent to one replica.'),
-  replica('inflightMessagesMax', limit, 'Unanswered log messages to one follower.'),
-  replica('inflightBytesMax', size, 'The same, in bytes.'),
-  replica('appendBytesMax', size, 'Log bytes in one message to a follower.'),
-  replica('uncommittedBytesMax', size, 'Log bytes that may wait for a majority.'),
+  replica('waitingFramesMax', limit, 'Maximum requests waiting for a leader to be elected.'),
+  replica('waitingBytesMax', size, 'Maximum bytes of requests waiting for a leader to be elected.'),
+  replica('forwardFramesMax', limit, 'Maximum pending requests that were forwarded to the leader.'),
+  replica('peerQueueBytesMax', size, 'Maximum bytes queued for sending to one peer.'),
+  replica('inflightMessagesMax', limit, 'Maximum unacknowledged append messages to one follower.'),
+  replica('inflightBytesMax', size, 'Maximum bytes of unacknowledged append messages to one follower.'),
+  replica('appendBytesMax', size, 'Maximum log bytes in one append message.'),
+  replica('uncommittedBytesMax', size, 'Maximum bytes of uncommitted log entries.'),
   replica(
     'maxLogBytes',
     bytes(-1),
-    'When the log is larger, its oldest part is deleted. A replica that still needs it gets a snapshot instead. At least four segments; -1: no limit.',
+    'The log is compacted when it exceeds this size. A follower that still needs the discarded entries receives a snapshot. At least four WAL segments, or -1 for no limit.',
   ),
-  replica('maxLogEntries', integer(-1), 'The same, counted in records. -1: no limit.'),
+  replica('maxLogEntries', integer(-1), 'The log is compacted when it exceeds this number of entries. -1 for no limit.'),
   replica(
     'trailingLogBytes',
     size,
-    'How much of the newest log to keep for slower replicas when the rest is deleted. At most half of `maxLogBytes`.',
+    'Bytes of the most recent log entries that compaction keeps for lagging followers. At most half of `maxLogBytes`.',
   ),
   replica(
     'catchUpBytesPerSecondMax',
     size,
-    'How fast a replica that is far behind may catch up, in log bytes per second. No limit while a majority needs it.',
+    'Rate limit for catching up a lagging follower, in log bytes per second. Not applied while the follower is needed for a quorum.',
   ),
-  replica('snapshotBytesPerSecondMax', size, 'How fast snapshots are sent, all together.'),
-  replica('snapshotStreamsMax', limit, 'Snapshots that may be sent at the same time.'),
-  replica('applyLagBytesMax', size, 'Changes are written to the store when they reach this size …'),
-  replica('applyIdleMs', milliseconds, '… or when the oldest has waited this long.'),
+  replica('snapshotBytesPerSecondMax', size, 'Rate limit for all outgoing snapshots combined, in bytes per second.'),
+  replica('snapshotStreamsMax', limit, 'Maximum snapshots that are sent concurrently.'),
+  replica('applyLagBytesMax', size, 'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.'),
+  replica('applyIdleMs', milliseconds, 'Maximum time that committed changes wait in memory before they are written to the store.'),
   replica(
     'spareMs',
     integer(0, '<ms>'),
-    'Followers that a majority does not need get writes this much later, many at once; with the next heartbeat at the latest. 0: no delay.',
+    'Followers that are not needed for a quorum receive entries in batches, delayed by this time, and at the latest with the next heartbeat. 0 disables the delay.',
   ),
   replica(
     'replaceAfterMs',
     milliseconds,
-    'The shards of a node that has been away this long go to other nodes. Set it alike on all nodes.',
+    'The shards of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
   ),
-  replica('splitAfterMs', milliseconds, 'A shard splits when its load has been over the limit for this long.'),
+  replica('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
 
   general(
     'server',
     'server',
     choice('auto', 'uws', 'ws'),
     'auto',
-    'The web server: uWebSockets.js, or `ws` on node:http. `auto`: uWebSockets.js if it is installed.',
+    'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed.',
   ),
-  server('connectionsMax', limit, 'Open WebSocket connections. Beyond it: HTTP 503.'),
+  server('connectionsMax', limit, 'Maximum open WebSocket connections. Further connections receive HTTP 503.'),
   server(
     'socketsMax',
     limit,
-    'Open connections of every kind. Further ones are closed at once. eraft keeps a quarter of the files that the system allows for itself.',
+    'Maximum open connections of all kinds. Further connections are closed immediately. eraft reserves a quarter of the file descriptor limit for its own use.',
   ),
-  server('handshakeMs', milliseconds, 'A new connection must introduce itself within this time.'),
-  server('framesInFlightMax', limit, 'Unanswered requests of one connection. Beyond it: ERAFT_OVERLOADED.'),
-  server('bytesInFlightMax', size, 'The same, in bytes.'),
+  server('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
+  server('framesInFlightMax', limit, 'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.'),
+  server('bytesInFlightMax', size, 'Maximum bytes of pending requests per connection.'),
   server(
     'bytesInFlightTotalMax',
     size,
-    'The same for all connections together. Each may have as much as is left free.',
+    'Maximum bytes of pending requests across all connections. One connection may use only as much as remains free.',
   ),
   server(
     'unreadBytesTotalMax',
     size,
-    'Unread answers of all connections together. Beyond it, all but small reads wait, and connections that do not read are closed.',
+    'Maximum bytes of unread responses across all connections. Above it, only small reads proceed, and connections that are not reading are closed.',
   ),
-  server('pauseBytes', size, 'Unread answers that make a connection wait.'),
-  server('bufferedBytesMax', size, 'Unread answers that close a connection.'),
-  server('pausedBytesMax', size, 'Requests kept for a connection that waits.'),
-  server('slowReaderMs', milliseconds, 'A waiting connection reads `slowReaderBytes` in each such time, or is closed.'),
+  server('pauseBytes', size, 'A connection is paused when its unread responses exceed this size.'),
+  server('bufferedBytesMax', size, 'A connection is closed when its unread responses exceed this size.'),
+  server('pausedBytesMax', size, 'Maximum bytes of requests that are queued for a paused connection.'),
+  server('slowReaderMs', milliseconds, 'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.'),
   server('slowReaderBytes', size, 'See `slowReaderMs`.'),
-  server('httpRequestsMax', limit, 'HTTP requests that are answered at the same time. Beyond it: HTTP 429.'),
-  server('watchesMax', limit, 'Watches and waiting locks of one connection. Further ones wait for a place.'),
+  server('httpRequestsMax', limit, 'Maximum concurrent HTTP requests. Further requests receive HTTP 429.'),
+  server('watchesMax', limit, 'Maximum watches and lock waiters per connection. Further ones are queued.'),
   server(
     'httpDownloadsMax',
     limit,
-    'Scans and snapshots that are sent over HTTP at the same time. Beyond it: HTTP 429.',
+    'Maximum concurrent scans and snapshot downloads over HTTP. Further requests receive HTTP 429.',
   ),
-  server('httpBodyBytesMax', size, 'The largest body of an HTTP transaction.'),
-  server('httpWatchesMax', limit, 'Watches over HTTP. Beyond it: HTTP 429.'),
+  server('httpBodyBytesMax', size, 'Maximum body size of an HTTP transaction.'),
+  server('httpWatchesMax', limit, 'Maximum watches over HTTP. Further requests receive HTTP 429.'),
   server(
     'idleSeconds',
     integer(8, '<seconds>'),
-    'A WebSocket connection that is silent for this long is closed. A multiple of 4, up to 960.',
+    'A WebSocket connection that is idle for this long is closed. A multiple of 4, up to 960.',
   ),
   server(
     'httpIdleMs',
     milliseconds,
-    'An HTTP connection is closed when the client does not read its answer for this long, or, with `ws`, asks for nothing.',
+    'An HTTP connection is closed if the client does not read its response for this long. With the `ws` backend, it is also closed if it sends no request for this long.',
   ),
-  server('httpRequestMs', milliseconds, 'A whole HTTP request must arrive within this time. Beyond it: HTTP 408.'),
-  server('redisConnectionsMax', limit, 'Connections of Redis clients. One more is refused.'),
+  server('httpRequestMs', milliseconds, 'A complete HTTP request must arrive within this time, or it receives HTTP 408.'),
+  server('redisConnectionsMax', limit, 'Maximum Redis connections. Further connections are rejected.'),
   server(
     'redisBytesTotalMax',
     size,
-    'Requests, unread replies and subscriptions of all Redis clients. Beyond it, the connection that holds most is closed.',
+    'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, the connection that uses the most is closed.',
   ),
-  server('drainMs', milliseconds, 'When stopping: how long to wait for requests that are still being answered.'),
+  server('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
 ];
 
-/** `dataDir` to `--data-dir`. */
+/** Converts an option name such as `dataDir` to its flag, `--data-dir`. */
 export function flagOf(name: string): string {
   return `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
 }
 
-/** `dataDir` to `ERAFT_DATA_DIR`. */
+/** Converts an option name such as `dataDir` to its environment variable, `ERAFT_DATA_DIR`. */
 export function variableOf(name: string): string {
   return `ERAFT_${name.replaceAll(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`;
 }

@@ -1,4 +1,4 @@
-// From settings to the options of the replica and of its server.
+// Converts the loaded settings into the validated configuration of a node and its server.
 import type { Labels } from '../../base/labels.js';
 import { ROOT_TOKEN_LENGTH_MIN } from '../../base/token.js';
 import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
@@ -37,14 +37,14 @@ export interface ServeConfig {
   readonly logFormat: string;
   readonly logRepeatsMax: number;
   readonly storage: StorageTuning;
-  /** undefined: as the machine allows. */
+  /** If undefined, the default depends on the CPUs that are available. */
   readonly pollMicros: number | undefined;
   readonly limits: ReplicaLimits;
   readonly server: FrontChoice;
   readonly serverLimits: ServerLimits;
 }
 
-/** @throws UsageError or EraftError ERAFT_CONFIG for values that contradict each other */
+/** @throws UsageError or EraftError ERAFT_CONFIG if settings contradict each other. */
 export function serveConfig(settings: Settings): ServeConfig {
   const value = (name: string): Value | undefined => settings.get(name)?.value;
   const id = Number(value('id'));
@@ -89,7 +89,7 @@ export function serveConfig(settings: Settings): ServeConfig {
   return config;
 }
 
-/** The settings that are named like the fields of `defaults`. */
+/** Returns a copy of `defaults` in which each field is overridden by the setting of the same name. */
 function chosen<T extends object>(settings: Settings, defaults: T): T {
   const entries = Object.entries(defaults).map(([name, byDefault]) => [name, settings.get(name)?.value ?? byDefault]);
   return Object.fromEntries(entries) as T;
@@ -98,20 +98,20 @@ function chosen<T extends object>(settings: Settings, defaults: T): T {
 function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
   const ids = Object.keys(peers);
   if (join !== undefined && ids.length > 0) {
-    throw new UsageError('join and peers together', 'the cluster that is joined knows its replicas', 'remove peers');
+    throw new UsageError('join and peers cannot be combined', 'a joining node receives the peer list from the cluster', 'remove the peers option');
   }
   if (join !== undefined && peerListen === undefined) {
     throw new UsageError(
-      'join was given without peerListen',
-      'the other replicas have to reach this one',
-      `give the address to listen on for them: ${flagOf('peerListen')} HOST:PORT`,
+      'join requires peerListen',
+      'the other nodes must be able to connect to this node',
+      `specify the address to listen on for peers: ${flagOf('peerListen')} HOST:PORT`,
     );
   }
   if (ids.length > 0 && !(id in peers)) {
     throw new UsageError(
-      `replica ${id} is not among the peers ${ids.join(', ')}`,
-      'the list must name every replica, including this one',
-      'correct id or peers',
+      `node ${id} is not among the peers ${ids.join(', ')}`,
+      'peers must list every node, including this one',
+      'correct the id or the peers option',
     );
   }
 }
@@ -124,8 +124,8 @@ function tlsOf(settings: Settings): TlsOptions | undefined {
   if (ca && cert === undefined && source.startsWith('environment'))
     throw new UsageError(
       'ERAFT_TLS_CA is set, but this node has no certificate',
-      'eraft serve reads the same variable as the other commands',
-      'give --tls-cert and --tls-key. To serve without TLS: env -u ERAFT_TLS_CA eraft serve …',
+      'the variable applies to eraft serve as well as to the client commands',
+      'specify --tls-cert and --tls-key. To serve without TLS: env -u ERAFT_TLS_CA eraft serve …',
     );
   return values.some(Boolean) ? ({ ca, cert, key, optional, requireClientCert } as TlsOptions) : undefined;
 }
@@ -142,9 +142,9 @@ function checkPorts(
   if (peerListen !== undefined) checkExposure(peerListen, 'nodes', protection);
   if (isWildcard(listen.host) && advertise === undefined) {
     throw new UsageError(
-      `clients cannot connect to the address ${listen.host}:${listen.port}`,
-      'it means every address of this machine, and replicas tell clients where the leader is',
-      `give the address that clients use: ${flagOf('advertise')} HOST:PORT`,
+      `cannot advertise the wildcard address ${listen.host}:${listen.port} to clients`,
+      'nodes send clients the address of the leader, so it must be one that clients can connect to',
+      `specify the address that clients use: ${flagOf('advertise')} HOST:PORT`,
     );
   }
 }

@@ -1,4 +1,4 @@
-// The name that a replica listens on may be known later than the replica starts: that of a new machine, or of a container.
+// On a new machine or in a new container, the node may start before the DNS record of its listen host exists.
 import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -7,7 +7,7 @@ import { networkReason } from '../../base/network-reason.js';
 
 const RETRY_MS = 1_000;
 
-/** Waits until `host` has an address. @returns false when `stop` came first */
+/** Waits until `host` resolves to an address. Returns false if `stop` resolves first. */
 export async function waitForName(host: string, logger: Logger, stop: Promise<unknown>): Promise<boolean> {
   if (isIP(host) !== 0) return true;
   for (let told = false; ; told = true) {
@@ -16,7 +16,7 @@ export async function waitForName(host: string, logger: Logger, stop: Promise<un
       return true;
     } catch (error) {
       const why = networkReason(error as Error);
-      if (!told) logger.warn(`cannot listen on ${host} yet: ${why}. It is tried again every second`);
+      if (!told) logger.warn(`cannot listen on ${host} yet: ${why}. Retrying every second`);
     }
     if (await Promise.race([stop.then(() => true), delay(RETRY_MS, false)])) return false;
   }

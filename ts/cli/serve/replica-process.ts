@@ -1,4 +1,4 @@
-// One replica as a process: from its configuration to listening ports, and to an orderly end.
+// The lifecycle of a node process: start from the configuration, serve, and shut down gracefully.
 import { existsSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { join, resolve } from 'node:path';
@@ -21,14 +21,18 @@ import { stopSignals } from '../hang-up.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { waitForName } from './own-name.js';
 
-/** Longer than the server drains and the store flushes; then the process ends as it is, which the log survives. */
+/**
+ * The shutdown deadline. It allows for draining the server and flushing the store. After it the process exits abruptly,
+ * which is safe because acknowledged writes are in the WAL.
+ */
 const STOP_TIMEOUT_MS = 30_000;
 
 /**
- * Runs a replica until SIGTERM, SIGINT, the end of its terminal or of `input`, or a failure that a restart may mend.
+ * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
+ * fix.
  *
- * @returns the exit code
- * @throws EraftError when it cannot start
+ * @returns The exit code.
+ * @throws EraftError if the node cannot start.
  */
 export async function runReplica(
   config: ServeConfig,
@@ -40,14 +44,14 @@ export async function runReplica(
   for (const warning of warnings) logger.warn(warning);
   const stop = stopRequested(input);
   const dataDir = resolve(config.dataDir);
-  // An empty folder is worth a word: it may be the wrong one, or one whose disk is not mounted.
+  // A new data directory is logged explicitly, because it may indicate a wrong path or an unmounted disk.
   const isNew = !existsSync(join(dataDir, 'identity'));
   if (!(await waitForName(config.listen.host, logger, stop))) return EXIT.ok;
   const pollMicros = pollMicrosOf(config);
   const { server, replica } = await open({ ...config, storage: { ...config.storage, pollMicros } }, logger);
   context.replica = replica.id;
   const failed = new Promise<EraftError>((done) => replica.events.once('failed', done));
-  const found = isNew ? `new data folder ${dataDir}, without any data` : 'data recovered';
+  const found = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
   logger.info(`${found}; serving clients on ${server.address}`, {
     event: 'serving',
     address: server.address,
@@ -66,13 +70,13 @@ export async function runReplica(
     typeof first !== 'string' && staysWith(first, logger) ? stop : first,
   );
   if (typeof end !== 'string') {
-    logger.error('the replica has failed and is stopping', { error: end });
+    logger.error('the node has failed and is stopping', { error: end });
     process.stderr.write(renderError(end));
   } else {
     logger.info(`stopping: ${end}`);
   }
   const late = setTimeout(() => {
-    logger.warn(`not stopped after ${STOP_TIMEOUT_MS} ms: ending the process; no confirmed write is lost`);
+    logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
     process.exit(EXIT.failure);
   }, STOP_TIMEOUT_MS);
   await server.leave(replica);
@@ -83,12 +87,12 @@ export async function runReplica(
 }
 
 /**
- * A restart would meet the same entry again, for ever. So the process goes on: it says what is wrong to whoever asks, and ends
- * when it is told to.
+ * Returns true, and logs the reason, if the node failed because it cannot apply a committed entry. A restart would fail
+ * on the same entry, so the process stays up to report the error until it is stopped.
  */
 function staysWith({ cause, message }: EraftError, logger: Logger): boolean {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_CANNOT_APPLY') return false;
-  logger.error('nothing is served any more, and a restart does not help: running on to tell why', {
+  logger.error('cannot apply a committed entry; serving status only (a restart would fail on the same entry)', {
     code: cause.code,
     error: message,
   });
@@ -100,7 +104,10 @@ interface Opened {
   readonly replica: ReplicaNode;
 }
 
-/** Binds the port first: one that is taken is noticed before the recovery, and /health answers during it. */
+/**
+ * Binds the client port before opening the store, so that a port conflict is detected early and /health responds during
+ * recovery.
+ */
 async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   const { host, port } = config.listen;
   const tls = config.tls && (await loadTls(config.tls, { hasPeers: config.peerListen !== undefined, logger }));
@@ -141,7 +148,7 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
   }
 }
 
-/** Under a quota, the time that polling takes would be missing for requests. */
+/** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
 function pollMicrosOf({ pollMicros }: ServeConfig): number {
   return pollMicros ?? (loadScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
 }
@@ -152,7 +159,7 @@ function joining(
   logger: Logger,
 ): (newcomer: Newcomer, tls?: Tls) => Promise<Joined> {
   return async (newcomer, tls) => {
-    logger.info(`asking ${endpoints} to take this replica in (--join)`);
+    logger.info(`requesting to join the cluster at ${endpoints}`);
     try {
       return await askToJoin(endpoints, newcomer, tls, token);
     } catch (cause) {
@@ -160,24 +167,27 @@ function joining(
       if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
       const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
       const advice = isDenied
-        ? 'Give the token of an administrator: --join-token-file'
-        : '--join must name a running replica of the cluster, at the address that clients use (its --listen), or other replicas (its --peer-listen)';
-      throw new EraftError(cause.code, `${endpoints} did not take this replica in: ${cause.message}. ${advice}`, {
+        ? 'Specify an administrator token with --join-token-file'
+        : '--join must be the client address (--listen) or the peer address (--peer-listen) of a running node of the cluster';
+      throw new EraftError(cause.code, `cannot join the cluster at ${endpoints}: ${cause.message}. ${advice}`, {
         cause,
       });
     }
   };
 }
 
-/** Resolves with the reason, once. A second signal does not hurry: closing is bounded anyway. */
+/**
+ * Resolves with the reason for the first stop request. Later signals are ignored, because shutdown has its own
+ * deadline.
+ */
 function stopRequested(input: Readable | undefined): Promise<string> {
   return new Promise((done) => {
     for (const signal of stopSignals()) process.on(signal, () => done(signal));
     if (input === undefined) return;
-    input.on('end', () => done('the supervisor has ended'));
-    input.on('error', () => done('the supervisor has ended'));
+    input.on('end', () => done('the supervisor has exited'));
+    input.on('error', () => done('the supervisor has exited'));
     input.resume();
-    // It tells of the end, but is no reason to live on: a replica that could not start has to end.
+    // The pipe must not keep the process alive, or a node that failed to start would never exit.
     if (input instanceof Socket) input.unref();
   });
 }

@@ -1,24 +1,25 @@
-// How V8 runs a replica process. Not for a process that eraft is embedded in: flags count for all of it.
+// V8 tuning for `eraft serve`. It is not applied to an embedded store, because the flags affect the whole process.
 import { setFlagsFromString } from 'node:v8';
 
 /**
- * By how much the heap may grow from one full collection to the next, percent.
+ * The percentage by which the heap may grow between full garbage collections.
  *
- * A replica keeps some 15 MB of objects and lets tens of megabytes a second go, nearly all of them young. V8 lets a heap of
- * that size grow by a few megabytes before it marks all of it, up to twice a second, with helper threads that take the
- * processors from the replica and its log for 4 ms at a time: on two cores every hundredth write waited for that.
+ * A node retains about 15 MB of objects and allocates tens of megabytes per second, nearly all short-lived. By default
+ * V8 starts a full marking phase after such a small heap has grown by a few megabytes, up to twice per second. Its
+ * helper threads then take the CPUs from the node and the WAL for 4 ms, which delayed 1% of writes on a two-core
+ * machine.
  */
 const HEAP_GROWING_PERCENT = 400;
 
 /**
- * To be called before the modules of a replica are loaded.
+ * Must be called before the node's modules are loaded.
  *
- * V8 compiles a function when it is first called, and forgets the code of those that were not called for long. So a follower
- * that takes over compiled all that a leader does in the moment when everybody waited for it: nobody could write for 44 ms
- * instead of 24. Now that is done while the process starts, which takes 0.1 s longer.
+ * By default V8 compiles a function on its first call, and discards bytecode that has not run for a while. A newly
+ * elected leader would therefore compile the leader code during the failover, which lengthened the write outage from 24
+ * ms to 44 ms. Compiling eagerly costs 0.1 s at startup instead.
  */
 export function prepareV8(): void {
   const flags = ['--no-lazy', '--no-flush-bytecode', `--heap-growing-percent=${HEAP_GROWING_PERCENT}`];
-  // A V8 that does not know a flag says so on standard error, and goes on without.
+  // If V8 does not recognize a flag, it prints a warning to stderr and ignores the flag.
   for (const flag of flags) setFlagsFromString(flag);
 }
