@@ -1,4 +1,5 @@
-// eraft/client: the client alone. Loads no native code, so that it runs wherever Node does.
+// The entry point `eraft/client`: the network client only. It loads no native code, so it runs on every platform that
+// Node.js supports.
 export { EraftError, type ErrorCode, type Outcome } from './base/errors.js';
 export type { TracedCall } from './base/tracing.js';
 export type { Cluster, Configuration, NodeInfo, ShardInfo, ShardOrigin, SplitLimits } from './client/admin/cluster.js';

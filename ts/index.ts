@@ -1,4 +1,5 @@
-// eraft: a replicated, linearizable key-value store in your process. For another process's store: `eraft/client`.
+// The entry point `eraft`: a replicated, linearizable key-value store that is embedded in your process. To connect to a
+// store in another process, import `eraft/client`.
 export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
