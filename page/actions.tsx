@@ -1,4 +1,5 @@
-// Changes of the cluster. Each says what it does, and waits for a confirmation.
+// The cluster changes that the console offers. Each one opens a dialog that describes its effect and asks for
+// confirmation.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ShardStatus } from '../ts/proto/status.js';
@@ -10,14 +11,13 @@ export interface Action {
   readonly title: string;
   readonly effect: string;
   readonly verb: string;
-  /** It cannot be undone. */
   readonly isFinal?: boolean;
   readonly fields?: ComponentChildren;
-  /** Below /v1/cluster/. */
+  /** Builds the request path, relative to /v1/cluster/, from the dialog's form. */
   readonly path: (form: FormData) => string;
 }
 
-/** undefined: this user cannot change the cluster now. */
+/** Opens the confirmation dialog of an action. Undefined if the user cannot change the cluster at the moment. */
 export type Act = ((action: Action) => void) | undefined;
 
 export function Confirmation({ action, onClose }: { action: Action; onClose: () => void }) {
@@ -25,7 +25,7 @@ export function Confirmation({ action, onClose }: { action: Action; onClose: () 
   const [failure, setFailure] = useState('');
   const [left] = useState(() => ({ early: false }));
   const close = (): void => {
-    if (!left.early) onClose(); // an answer that comes late closes no other dialog
+    if (!left.early) onClose(); // Call onClose only once, so that a late response does not close a newer dialog.
     left.early = true;
   };
   const run = async (form: FormData): Promise<void> => {
@@ -35,14 +35,14 @@ export function Confirmation({ action, onClose }: { action: Action; onClose: () 
       await ask(`cluster/${action.path(form)}&timeout=10000`, { method: 'POST' });
       close();
     } catch (error) {
-      const goesOn = 'The change may still be under way: close this to watch it. Asking again does no harm.';
+      const goesOn = 'The change may still be in progress: close this dialog to follow it. It is safe to retry.';
       setFailure(`${reasonOf(error)} ${mayHaveHappened(error) ? goesOn : ''}`);
       setBusy(false);
     }
   };
   return (
     <Dialog title={action.title} onSubmit={(form) => void run(form)} onClose={close}>
-      <p class="soft">
+      <p class="muted">
         {action.effect} {action.isFinal && <strong>This cannot be undone.</strong>}
       </p>
       {action.fields}
@@ -79,23 +79,23 @@ const optionsOf = (nodes: readonly number[]) =>
   ));
 
 export const leadCluster = (id: number): Action => ({
-  title: `Let node ${id} lead`,
-  effect: 'The leader hands over. Requests wait for some milliseconds, and do not fail.',
+  title: `Transfer leadership to node ${id}`,
+  effect: 'Requests pause for a few milliseconds during the transfer, but do not fail.',
   verb: 'Lead',
   path: () => `nodes?op=lead&id=${id}`,
 });
 
-/** @param heirs - nodes that could take its place */
+/** @param replacements - The nodes that could replace it as a voter. */
 export const removeNode = (id: number, heirs: readonly number[]): Action => ({
   title: `Remove node ${id}`,
-  effect: 'Its shards go to other nodes first. It can come back only as a new node, with an empty data folder.',
+  effect: 'Its shards are first moved to other nodes. It can rejoin only as a new node, with an empty data directory.',
   verb: 'Remove',
   isFinal: true,
   fields: (
     <>
       {heirs.length > 0 && (
         <label>
-          Replace it by
+          Replace it with
           <select name="by">
             <option value="">Let the cluster choose</option>
             {optionsOf(heirs)}
@@ -113,7 +113,7 @@ export const removeNode = (id: number, heirs: readonly number[]): Action => ({
 
 export const split = (): Action => ({
   title: 'Split a shard',
-  effect: 'The keys from this one on become a shard of their own. A transaction cannot have keys of two shards.',
+  effect: 'This key and the keys after it in its shard become a new shard. Transactions that span shards are slower.',
   verb: 'Split',
   isFinal: true,
   fields: (
@@ -127,12 +127,12 @@ export const split = (): Action => ({
 
 export const moveShard = ({ id, nodes }: ShardStatus, all: readonly number[]): Action => ({
   title: `Move shard ${id}`,
-  effect: 'It is served while its new nodes get a copy. It stays on them until you release it.',
+  effect: 'The shard stays available while its data is copied. It remains pinned to these nodes until you release it.',
   verb: 'Move',
   fields: (
     <div class="row">
       {all.map((node) => (
-        <label key={node} class="tick">
+        <label key={node} class="checkbox">
           <input type="checkbox" name="node" value={node} defaultChecked={nodes.includes(node)} />
           Node {node}
         </label>
@@ -142,14 +142,14 @@ export const moveShard = ({ id, nodes }: ShardStatus, all: readonly number[]): A
   path: (form) => {
     const [to, least] = [form.getAll('node'), Math.min(3, nodes.length)];
     if (to.length < least)
-      throw new RangeError(`choose ${least} or more nodes, so that the shard stays as safe as it is`);
+      throw new RangeError(`choose at least ${least} nodes, so that the shard keeps its fault tolerance`);
     return `shards?op=move&id=${id}&nodes=${to.join(',')}`;
   },
 });
 
 export const leadShard = ({ id, nodes }: ShardStatus): Action => ({
-  title: `Choose who leads shard ${id}`,
-  effect: 'That node leads it whenever it can, until you release the shard.',
+  title: `Choose the leader of shard ${id}`,
+  effect: 'This node is the preferred leader until you release the shard.',
   verb: 'Lead',
   fields: (
     <label>
@@ -161,7 +161,7 @@ export const leadShard = ({ id, nodes }: ShardStatus): Action => ({
 
 export const releaseShard = ({ id }: ShardStatus): Action => ({
   title: `Release shard ${id}`,
-  effect: 'The cluster chooses again where it lives, and who leads it.',
+  effect: 'The cluster chooses the nodes and the leader of the shard automatically again.',
   verb: 'Release',
   path: () => `shards?op=release&id=${id}`,
 });

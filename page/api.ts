@@ -1,8 +1,12 @@
-// Requests to the node that served the page: docs/http.md. Paths are relative, so a proxy may put the node below one of its own.
+// Requests to the HTTP API (docs/http.md) of the node that served the console. Paths are relative, so the console also
+// works behind a proxy that adds a path prefix.
 
-/** Ends with the tab. It is no cookie, so the browser never sends it for another page. */
+/**
+ * The token is kept in sessionStorage, so it is discarded with the tab. Unlike a cookie, it is never attached to
+ * cross-site requests.
+ */
 const TOKEN = 'eraft-token';
-/** Longer than a node waits for its cluster. */
+/** Longer than the server-side timeout, so that the node's own error arrives first. */
 const PATIENCE_MS = 12_000;
 
 export const token = {
@@ -11,7 +15,7 @@ export const token = {
   forget: (): void => sessionStorage.removeItem(TOKEN),
 };
 
-/** An answer that is no success. */
+/** A response with a non-2xx status. */
 export class Refusal extends Error {
   readonly status: number;
   readonly body: Readonly<Record<string, unknown>>;
@@ -23,23 +27,30 @@ export class Refusal extends Error {
   }
 }
 
-/** 0: there was no answer. */
+/** Returns the HTTP status of a failed request, or 0 if there was no response. */
 export function statusOf(error: unknown): number {
   return error instanceof Refusal ? error.status : 0;
 }
 
 export function reasonOf(error: unknown): string {
-  const text = error instanceof Refusal || error instanceof RangeError ? error.message : 'this node does not answer';
+  const text = error instanceof Refusal || error instanceof RangeError ? error.message : 'this node is not responding';
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
-/** Of a change. A RangeError is a mistake in a form, which was never sent. */
+/**
+ * Returns whether a failed write may nevertheless have been applied. A RangeError comes from form validation, so no
+ * request was sent.
+ */
 export function mayHaveHappened(error: unknown): boolean {
   if (error instanceof RangeError) return false;
   return !(error instanceof Refusal) || (error.status >= 500 && error.body.outcome !== 'not-applied');
 }
 
-/** Without a signal, it gives up by itself. @throws Refusal (rejects) */
+/**
+ * Sends an authenticated request. It times out after `REQUEST_TIMEOUT_MS` unless `init` has its own signal.
+ *
+ * @throws HttpError
+ */
 export async function request(path: string, init: RequestInit = {}): Promise<Response> {
   const secret = token.get();
   const headers = secret === null ? {} : { Authorization: `Bearer ${secret}` };
@@ -53,7 +64,7 @@ export async function ask<T>(path: string, init?: RequestInit): Promise<T> {
   return (await request(path, init)).json();
 }
 
-/** As they arrive. Who stops reading ends the request. */
+/** Yields the lines of the response body as they arrive. Leaving the loop cancels the request. */
 export async function* linesOf({ body }: Response): AsyncGenerator<string> {
   if (body === null) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
@@ -70,7 +81,7 @@ export async function* linesOf({ body }: Response): AsyncGenerator<string> {
   }
 }
 
-/** Runs `step` again and again, never twice at once. Returns how to stop that. */
+/** Runs `step` repeatedly, waiting `pauseMs` after each run. Returns a function that stops the loop. */
 export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
   const stop = new AbortController();
   const run = async (): Promise<void> => {

@@ -1,7 +1,8 @@
-// Keys and values are any bytes. What cannot be seen or typed is written \xNN, and a backslash \\: so the text leads back to the bytes.
+// Converts keys and values, which are arbitrary bytes, to and from editable text. An invisible or non-text byte is
+// escaped as \xNN and a backslash as \\, so the conversion is reversible.
 import type { JsonBytes } from '../ts/base/bytes.js';
 
-/** Controls, marks of direction, characters without width, unusual spaces, and spaces at the ends. */
+/** Control characters, bidirectional marks, zero-width characters, non-ASCII spaces, and leading or trailing spaces. */
 const UNSEEN = /[\p{C}\p{Default_Ignorable_Code_Point}]|(?! )\p{Z}|^ | $/gu;
 
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -23,7 +24,7 @@ export function spelt(json: JsonBytes): string {
     .replace(/[^!-~]/g, (char) => hex([char.charCodeAt(0)], '\\x'));
 }
 
-/** The reverse of `spelt`. */
+/** The inverse of `escapeBytes`. */
 export function typed(text: string): Uint8Array {
   const parts = text.split(/(\\\\|\\x[\da-fA-F]{2})/).flatMap((part, i) => {
     if (i % 2 === 0) return [...utf8(part)];
@@ -32,7 +33,7 @@ export function typed(text: string): Uint8Array {
   return Uint8Array.from(parts);
 }
 
-/** A multiple of 4, so that base64 can be cut there. */
+/** A multiple of 4, so that base64 can be truncated at this length. */
 const PREVIEW_LENGTH = 160;
 
 export function preview(json: JsonBytes): string {
@@ -41,7 +42,10 @@ export function preview(json: JsonBytes): string {
   return spelt(typeof json === 'string' ? start : { base64: start }) + (start === whole ? '' : '…');
 }
 
-/** Does a text area give it back as it is? It changes carriage returns, and hides other controls. */
+/**
+ * Returns whether the value can be edited in a textarea without escaping. A textarea normalizes carriage returns and
+ * hides other control characters.
+ */
 export function isPlainText(json: JsonBytes): json is string {
   return typeof json === 'string' && !/(?![\n\t])\p{Cc}|\p{Bidi_Control}/u.test(json);
 }

@@ -1,4 +1,4 @@
-// The last hour. Above each chart stand its latest numbers, or those under the pointer.
+// Charts of the last hour. Each chart shows its latest values above it, or the values under the pointer.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import { amount, duration } from '../ts/base/words.js';
@@ -8,7 +8,7 @@ interface Subject {
   readonly title: string;
   readonly lines: readonly (readonly [field: keyof Point, label: string])[];
   readonly format: (value: number) => string;
-  /** Between the marks of the axis. */
+  /** The allowed distances between ticks of the y axis. */
   readonly steps?: number[];
 }
 
@@ -104,7 +104,10 @@ function Chart({ subject, points }: { subject: Subject; points: readonly Point[]
   );
 }
 
-/** No line is drawn through a time in which the node did not run. */
+/**
+ * Converts points to uPlot's column format. It inserts a null point where samples are missing, so that no line is drawn
+ * across a period in which the node was down.
+ */
 function columnsOf({ lines }: Subject, points: readonly Point[]): uPlot.AlignedData {
   const rows = points.flatMap((point, i): (Partial<Point> & { timeMs: number })[] => {
     const isLate = point.timeMs - (points[i - 1] ?? point).timeMs > 3 * POINT_EVERY_MS;
@@ -120,7 +123,7 @@ function optionsOf(
 ): uPlot.Options {
   const style = getComputedStyle(element);
   const colour = (name: string): string => style.getPropertyValue(`--${name}`).trim();
-  const axis = { stroke: colour('soft'), font: `11px ${style.fontFamily}`, ticks: { show: false } };
+  const axis = { stroke: colour('muted'), font: `11px ${style.fontFamily}`, ticks: { show: false } };
   const clock = new Intl.DateTimeFormat('en', { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' }).format;
   return {
     width: element.clientWidth,
@@ -147,7 +150,7 @@ function optionsOf(
         ...axis,
         size: 54,
         space: 28,
-        grid: { stroke: colour('line'), width: 1 },
+        grid: { stroke: colour('border'), width: 1 },
         ...(steps && { incrs: steps }),
         values: (_, all) => all.map((value) => format(value).replace('.0 ', ' ')),
       },
@@ -155,7 +158,7 @@ function optionsOf(
     series: [
       {},
       ...lines.map((_, i): uPlot.Series => {
-        const stroke = colour(i === 0 ? 'accent' : 'second');
+        const stroke = colour(i === 0 ? 'accent' : 'secondary');
         return {
           stroke,
           fill: `${stroke}18`,
@@ -171,7 +174,10 @@ function spanOf(firstMs: number, lastMs: number): [number, number] {
   return [Math.min(firstMs, lastMs - 2 * MINUTE), lastMs];
 }
 
-/** A value between two gaps makes no line, so it gets a dot. */
+/**
+ * Returns the indexes of values that have a gap on both sides. They are not part of any line, so they are drawn as
+ * dots.
+ */
 function lonely({ data }: uPlot, series: number): number[] {
   const values = Array.from(data[series] ?? [], (value) => typeof value === 'number');
   return values.flatMap((is, i) => (is && !values[i - 1] && !values[i + 1] ? [i] : []));

@@ -1,4 +1,5 @@
-// One key. Every write is on the condition that the key is as the user has seen it, so nobody's change is lost unseen.
+// The dialog that edits one key. Every write is conditional on the revision that the user saw, so it never silently
+// overwrites a concurrent change.
 import { useMemo, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
 import { ask, mayHaveHappened, Refusal, reasonOf } from './api.js';
@@ -6,17 +7,17 @@ import { bytesOf, isPlainText, jsonOf, preview, spelt, startsWith, typed } from 
 import type { Entry } from './entries.js';
 import { Dialog, VERBATIM } from './parts.js';
 
-/** A browser takes seconds to lay out more. */
+/** A browser takes seconds to lay out longer text. */
 const EDITED_LENGTH_MAX = 200_000;
 
-/** What was found in the place of what was expected. null: the key is gone. */
+/** The current state of the key after a conditional write failed. Null if the key was deleted. */
 type Found = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
 
 interface EditorProps {
-  /** undefined: a new key. */
+  /** Undefined when a new key is being created. */
   readonly entry: Entry | undefined;
   readonly prefix: string;
-  /** Prefixes. */
+  /** The key prefixes that the user may write. */
   readonly writable: readonly JsonBytes[];
   readonly onClose: () => void;
 }
@@ -70,16 +71,16 @@ export function Editor({ entry, prefix, writable, onClose }: EditorProps) {
           Delete this key? This cannot be undone.
         </p>
       )}
-      <p class="soft">
+      <p class="muted">
         Applies only if the key {revision === undefined ? 'does not exist' : `still has revision ${revision}`}.
       </p>
       <div class="row">
         {entry && (
           <button type="button" onClick={() => setDeleting(!isDeleting)}>
-            {isDeleting ? 'Keep it' : 'Delete…'}
+            {isDeleting ? 'Keep key' : 'Delete…'}
           </button>
         )}
-        <span class="gap" />
+        <span class="spacer" />
         <button type="button" onClick={onClose}>
           Cancel
         </button>
@@ -109,14 +110,14 @@ function Viewer({ entry, text, onClose }: { entry: Entry; text: string; onClose:
         <textarea class="data" rows={7} readOnly value={shown} />
       </label>
       <div class="row">
-        <span class="soft gap">Revision {entry.revision}. You may not change this key.</span>
+        <span class="muted spacer">Revision {entry.revision}. You do not have permission to change this key.</span>
         <button type="submit">Close</button>
       </div>
     </Dialog>
   );
 }
 
-/** The second half of a double click on Save would hit Overwrite. */
+/** Without this, the second click of a double click on Save could hit the Overwrite button that replaces it. */
 function onlyOnce(event: MouseEvent): void {
   if (event.detail > 1) event.preventDefault();
 }
@@ -135,7 +136,7 @@ function useWrite(entry: Entry | undefined, onDone: () => void) {
       onDone();
     } catch (error) {
       const outcome = mayHaveHappened(error)
-        ? 'The write may have happened. Trying again is safe.'
+        ? 'The write may have been applied. It is safe to retry.'
         : 'Nothing was changed.';
       if (error instanceof Refusal && Array.isArray(error.body.failed)) setFound(error.body.failed[0].current);
       else setFailure(`${reasonOf(error)} ${outcome}`);
@@ -145,7 +146,9 @@ function useWrite(entry: Entry | undefined, onDone: () => void) {
   return { write, isBusy, failure, found, revision, forget: () => setFound(undefined) };
 }
 
-/** @param isFirst - the keyboard begins at the value: at the key, a second Enter would save */
+/**
+ * @param focusValue - Focuses the value field instead of the key field, where a repeated Enter would submit the form.
+ */
 function Fields({ text, hasEscapes, isFirst }: { text: string; hasEscapes: boolean; isFirst: boolean }) {
   return (
     <>
@@ -153,26 +156,26 @@ function Fields({ text, hasEscapes, isFirst }: { text: string; hasEscapes: boole
         Value
         <textarea name="value" class="data" rows={7} defaultValue={text} autofocus={isFirst} {...VERBATIM} />
       </label>
-      <label class="tick">
+      <label class="checkbox">
         <input type="checkbox" name="escapes" defaultChecked={hasEscapes} />
-        Read \xNN as a byte, and \\ as a backslash
+        Interpret \xNN as a byte, and \\ as a backslash
       </label>
       <label>
         Expires in seconds
-        <input name="seconds" type="number" min={1} max={1e9} placeholder="Never, even if it did before" />
+        <input name="seconds" type="number" min={1} max={1e9} placeholder="Never (removes any existing expiry)" />
       </label>
     </>
   );
 }
 
 function Conflict({ found, isNew }: { found: Found; isNew: boolean }) {
-  const what = isNew ? 'This key exists already' : 'This key was changed meanwhile';
+  const what = isNew ? 'This key already exists' : 'This key was changed after you opened it';
   return (
     <p class="notice warning" role="alert">
-      {found === null ? 'This key was deleted meanwhile' : what}, so nothing was written.{' '}
+      {found === null ? 'This key was deleted after you opened it' : what}, so nothing was written.{' '}
       {found?.value !== undefined && (
         <>
-          It now holds: <bdi class="data">{preview(found.value)}</bdi>
+          Its current value is: <bdi class="data">{preview(found.value)}</bdi>
         </>
       )}
     </p>

@@ -1,4 +1,4 @@
-// Reads and watches keys. However large or busy the store is, the page holds one bounded piece of it.
+// Lists and watches keys. The console keeps only a bounded amount of data, however large or busy the store is.
 import type { JsonBytes } from '../ts/base/bytes.js';
 import { linesOf, Refusal, reasonOf, repeat, request, statusOf } from './api.js';
 import { bytesOf, inQuery, preview, typed } from './bytes.js';
@@ -17,7 +17,7 @@ export interface Entry {
 export interface Listing {
   readonly entries: readonly (Entry & { readonly bytes: number })[];
   readonly hasMore: boolean;
-  /** No leader has answered, so it is what one node has. */
+  /** True if no leader responded, and the entries come from a stale read on one node. */
   readonly isStale: boolean;
 }
 
@@ -45,21 +45,24 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
 }
 
 export interface Change {
-  /** Counts from 1. */
+  /** The position of the change in this watch, starting at 1. */
   readonly number: number;
   readonly time: string;
   readonly key: string;
-  /** undefined: it was deleted. */
+  /** Undefined if the key was deleted. */
   readonly value: string | undefined;
 }
 
 export interface Watched {
   readonly state: string;
-  /** The latest ones, newest first. */
+  /** The most recent changes, newest first. */
   readonly changes: readonly Change[];
 }
 
-/** Goes on behind its cursor when the connection breaks. Tells a few times a second at most. Returns how to stop it. */
+/**
+ * Watches a prefix, and resumes from the last cursor if the connection breaks. Calls `onUpdate` every
+ * `UPDATE_INTERVAL_MS`. Returns a function that stops the watch.
+ */
 export function watch(prefix: string, tell: (watched: Watched) => void): () => void {
   let watched: Watched = { state: 'Connecting…', changes: [] };
   let cursor = '';
@@ -77,7 +80,7 @@ export function watch(prefix: string, tell: (watched: Watched) => void): () => v
     }
   };
   const onError = (error: unknown): void => {
-    watched = { ...watched, state: `${reasonOf(error)} Trying again…` };
+    watched = { ...watched, state: `${reasonOf(error)} Retrying…` };
     if (statusOf(error) !== 410) return;
     cursor = '';
     state = 'Watching. Some changes were missed.';

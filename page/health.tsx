@@ -1,4 +1,4 @@
-// How the cluster is, and what to do first. The findings are those of `eraft doctor`, word for word.
+// The health summary and the list of checks. The findings are the same as those of `eraft doctor`.
 import { counted } from '../ts/base/words.js';
 import type { Diagnosis } from '../ts/doctor/diagnose.js';
 import { standingsOf, takesPart } from '../ts/doctor/standing.js';
@@ -7,7 +7,7 @@ import type { Seen } from './live.js';
 import { Icon, Prose } from './parts.js';
 
 export const VERDICTS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
-/** More do not fit the picture. */
+/** The diagram is omitted for larger clusters, which would not fit. */
 const DRAWN_MAX = 12;
 
 export function Health({ status, diagnosis: { state, findings } }: { status: ClusterStatus; diagnosis: Diagnosis }) {
@@ -16,8 +16,8 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
   const facts = {
     Leader: first.leader === null ? 'none' : `Node ${first.leader}`,
     'Nodes up': `${status.replicas.filter(takesPart).length} of ${status.replicas.length}`,
-    'Shards served': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
-    'Seen from': `Node ${status.answeredBy}`,
+    'Shards available': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
+    'Reported by': `Node ${status.answeredBy}`,
     Cluster: status.clusterId.slice(0, 8) || 'not formed',
   };
   return (
@@ -28,7 +28,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
             <Icon name={state} />
             {worst?.what ?? 'The cluster is healthy'}
           </h1>
-          <p class="soft">{worst?.why ?? 'Every node takes part, and every key can be read and written.'}</p>
+          <p class="muted">{worst?.why ?? 'All nodes are active, and all keys can be read and written.'}</p>
           {worst && (
             <p class="notice">
               <strong>Do this first: </strong>
@@ -52,7 +52,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
             <Icon name={severity} />
             <div>
               <p>
-                <strong>{what}.</strong> <span class="soft">{why}</span>
+                <strong>{what}.</strong> <span class="muted">{why}</span>
               </p>
               <p>
                 <Prose text={remedy} />
@@ -65,7 +65,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
   );
 }
 
-/** The nodes, and which of them are connected. */
+/** Draws the nodes in a circle, with a line for each connection between them. */
 function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader: number | null }) {
   const radius = replicas.length === 1 ? 0 : 56;
   const placed = replicas.map((node, i) => {
@@ -75,7 +75,7 @@ function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader:
   const links = placed.flatMap((a, i) =>
     placed.slice(0, i).map((b) => {
       const isUp = b.node.reachable && a.node.peers?.some(({ id, connected }) => id === b.node.id && connected);
-      return <line key={`${a.node.id}-${b.node.id}`} x1={a.x} y1={a.y} x2={b.x} y2={b.y} class={isUp ? '' : 'away'} />;
+      return <line key={`${a.node.id}-${b.node.id}`} x1={a.x} y1={a.y} x2={b.x} y2={b.y} class={isUp ? '' : 'unavailable'} />;
     }),
   );
   return (
@@ -87,7 +87,7 @@ function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader:
     >
       {links}
       {placed.map(({ node, x, y }) => (
-        <g key={node.id} class={takesPart(node) ? '' : 'away'} data-leads={node.id === leader}>
+        <g key={node.id} class={takesPart(node) ? '' : 'unavailable'} data-leads={node.id === leader}>
           <circle cx={x} cy={y} r={replicas.length > 8 ? 12 : 16} />
           <text x={x} y={y}>
             {node.id}
@@ -103,7 +103,7 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
     <section aria-label="Checks">
       <div class="row title">
         <h2>Checks</h2>
-        <span class="soft">
+        <span class="muted">
           In a terminal: <code>eraft doctor</code>
         </span>
       </div>
@@ -113,7 +113,7 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
             <Icon name={state} />
             <div>
               <strong>{name}</strong>
-              <p class="soft">{seen}</p>
+              <p class="muted">{seen}</p>
             </div>
           </li>
         ))}
@@ -133,12 +133,12 @@ export function OutOfTouch({ trouble, seen }: { trouble: string; seen: Seen | un
             <Icon name="critical" />
             No contact with {seen ? `node ${seen.status.answeredBy}` : 'this node'}
           </h1>
-          <p class="soft">
-            {trouble} The page keeps trying. {seen && `What you see below is from ${seen.at.toLocaleTimeString()}.`}
+          <p class="muted">
+            {trouble} The console keeps retrying. {seen && `The data below is from ${seen.at.toLocaleTimeString()}.`}
           </p>
           <p class="notice">
             <strong>Do this first: </strong>Run <code>eraft doctor</code>
-            {others.length > 0 ? ', or open the page of' : '.'}
+            {others.length > 0 ? ', or open the console of' : '.'}
             {others.map(({ id, address }) => (
               <a key={id} href={`${location.protocol}//${address}/`}>
                 node {id}

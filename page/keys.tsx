@@ -1,3 +1,4 @@
+// The Keys view: browses, watches and edits keys by prefix.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
 import { amount, counted } from '../ts/base/words.js';
@@ -8,12 +9,12 @@ import { Editor } from './editor.js';
 import { type Entry, type Listing, list, type Watched, watch } from './entries.js';
 import { Head, Pager, submitted, VERBATIM } from './parts.js';
 
-/** While keys change all the time, the list is read no more often. */
+/** The minimum interval between reloads of the list while keys keep changing. */
 const RELOAD_MS = 500;
 
 interface Place {
   readonly prefix: string;
-  /** The last key of each page before this one. */
+  /** The last key of each preceding page. Its length is the index of the current page. */
   readonly trail: readonly JsonBytes[];
 }
 
@@ -21,13 +22,13 @@ export function Keys({ rights: { admin, read, write } }: { rights: Rights }) {
   const writable = admin ? [''] : write;
   const readable = [...new Set([...writable, ...read].map(spelt))].sort();
   return readable.length === 0 ? (
-    <p class="card empty">You may not read any keys.</p>
+    <p class="card empty">You do not have permission to read any keys.</p>
   ) : (
     <Browser readable={readable} writable={writable} />
   );
 }
 
-/** Both are prefixes. */
+/** `readable` and `writable` are the key prefixes for which the user has those permissions. */
 function Browser({ readable, writable }: { readable: readonly string[]; writable: readonly JsonBytes[] }) {
   const [place, setPlace] = useState<Place>({ prefix: readable[0] ?? '', trail: [] });
   const [isWatching, setWatching] = useState(false);
@@ -48,8 +49,8 @@ function Browser({ readable, writable }: { readable: readonly string[]; writable
       <div class="row title">
         <h1>Keys</h1>
         {readable[0] !== '' && (
-          <span class="soft">
-            Yours begin with{' '}
+          <span class="muted">
+            Prefixes you can read:{' '}
             {readable.map((one) => (
               <span key={one}>
                 <code>{one}</code>{' '}
@@ -87,16 +88,16 @@ function Browser({ readable, writable }: { readable: readonly string[]; writable
       )}
       {listing?.isStale && (
         <p class="notice warning" role="alert">
-          No leader has answered. This is what one node has, and it may be old.
+          No leader responded. This data comes from a single node and may be out of date.
         </p>
       )}
-      <div class="beside">
+      <div class="side-by-side">
         {!failure && (
           <div class="card" aria-busy={of !== place}>
             {listing?.entries.length ? (
               <Table listing={listing} onOpen={(entry) => setEdited({ entry })} />
             ) : (
-              <p class="empty">{listing ? 'There are no keys here.' : 'Loading…'}</p>
+              <p class="empty">{listing ? 'No keys found.' : 'Loading…'}</p>
             )}
             <Pager page={trail.length} hasMore={listing?.hasMore === true} onPage={turn} />
           </div>
@@ -114,7 +115,7 @@ interface Loaded {
   readonly failure?: string;
 }
 
-/** Reads again when the watch has news. */
+/** Loads the page at `position`, and reloads it whenever the watch reports a change. */
 function useListing(place: Place, watched: Watched | undefined): Loaded {
   const [loaded, setLoaded] = useState<Loaded>({});
   const news = useRef('');
@@ -129,7 +130,7 @@ function useListing(place: Place, watched: Watched | undefined): Loaded {
         (error) => ({
           failure:
             statusOf(error) === 403
-              ? 'You may not read all of these keys. Enter a prefix that is yours.'
+              ? 'You do not have permission to read all of these keys. Enter a prefix that you can read.'
               : reasonOf(error),
         }),
       );
@@ -151,7 +152,7 @@ function Table({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) =
                 {preview(entry.key)}
               </button>
             </th>
-            <td class="data soft">{preview(entry.value)}</td>
+            <td class="data muted">{preview(entry.value)}</td>
             <td>{amount(entry.bytes)}</td>
             <td>{entry.revision}</td>
           </tr>
@@ -166,14 +167,14 @@ function Changes({ watched: { state, changes } }: { watched: Watched }) {
     // biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, also by keyboard
     <section class="card changes" aria-label="Changes" tabIndex={0}>
       <h2>{counted(changes[0]?.number ?? 0, 'change')}</h2>
-      <p class="soft">{state}</p>
+      <p class="muted">{state}</p>
       <ul>
         {changes.map(({ number, time, key, value }) => (
           <li key={number}>
             <bdi class="data">{key}</bdi>
-            <time class="soft">{time}</time>
+            <time class="muted">{time}</time>
             <p>
-              {value === undefined ? <span class="badge critical">deleted</span> : <bdi class="data soft">{value}</bdi>}
+              {value === undefined ? <span class="badge critical">deleted</span> : <bdi class="data muted">{value}</bdi>}
             </p>
           </li>
         ))}

@@ -1,4 +1,4 @@
-// What the page knows of the cluster, kept up to date. When its node is silent, it keeps what it had.
+// Polls the node for the state of the cluster. If the node stops responding, the last state is kept.
 import { useEffect, useState } from 'preact/hooks';
 import { type Diagnosis, diagnose } from '../ts/doctor/diagnose.js';
 import { extended, type Point } from '../ts/doctor/trend.js';
@@ -7,7 +7,7 @@ import type { Whoami } from '../ts/proto/users.js';
 import { ask, reasonOf, repeat, statusOf } from './api.js';
 
 const PAUSE_MS = 1_000;
-/** A node that hangs must not look healthy for long. */
+/** Short, so that a hung node is not shown as healthy for long. */
 const PATIENCE_MS = 6_000;
 
 export interface Seen {
@@ -18,11 +18,11 @@ export interface Seen {
 }
 
 export interface Live {
-  /** null: the node wants to know who is asking. */
+  /** Null if the node requires authentication. Undefined until the first response. */
   readonly user?: Whoami | null;
-  /** Absent, too, for a user who may not see the cluster. */
+  /** Undefined until the first response, and for a user without permission to monitor the cluster. */
   readonly seen?: Seen;
-  /** Why all this is old. */
+  /** The error of the latest poll. If it is set, the other fields are out of date. */
   readonly trouble?: string;
 }
 
@@ -47,7 +47,8 @@ async function look(known: Live): Promise<Live> {
     const points = known.seen?.points ?? [];
     const [status, newer] = await Promise.all([
       ask<ClusterStatus>('status', patience),
-      ask<Point[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, patience).catch(() => []), // a busy node answers the status alone
+      // Ignore a failure: an overloaded node serves only the status.
+      ask<Point[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, patience).catch(() => []),
     ]);
     return { user, seen: { at: new Date(), status, diagnosis: diagnose(status), points: extended(points, newer) } };
   } catch (error) {

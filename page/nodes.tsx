@@ -1,3 +1,4 @@
+// The table of nodes in the Overview.
 import { amount, counted, duration } from '../ts/base/words.js';
 import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
 import { standingsOf, takesPart } from '../ts/doctor/standing.js';
@@ -11,7 +12,7 @@ const FACTS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined
   Log: ({ logBytes }) => amount(logBytes),
   Store: ({ storeBytes }) => amount(storeBytes),
   'Disk sync': ({ vitals }) => vitals && duration(vitals.syncMs),
-  'Up for': ({ vitals }) => vitals && duration(vitals.uptimeMs),
+  'Uptime': ({ vitals }) => vitals && duration(vitals.uptimeMs),
   Version: ({ version }) => version,
 };
 
@@ -27,7 +28,7 @@ export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
     return (
       <tr key={id}>
         <th scope="row">
-          Node {id} <span class="soft address">{address}</span>
+          Node {id} <span class="muted address">{address}</span>
         </th>
         <td data-name="Role">
           <span class={`badge ${tone}`}>{name}</span>
@@ -68,12 +69,12 @@ function roleOf(node: ReplicaStatus, votes: boolean): readonly [name: string, to
   if (!takesPart(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];
   if (node.role === 'follower') return [votes ? 'follower' : 'learner', 'unknown'];
-  return ['seeks votes', 'warning'];
+  return ['candidate', 'warning'];
 }
 
-/** The worst of them. */
+/** Shows the largest of the given replication lags. */
 export function Lagging({ lags }: { lags: readonly Lag[] }) {
-  if (lags.some(({ snapshot }) => snapshot)) return <span class="badge warning">getting a copy</span>;
+  if (lags.some(({ snapshot }) => snapshot)) return <span class="badge warning">receiving snapshot</span>;
   const entries = Math.max(0, ...lags.map((lag) => lag.entries));
   return (
     <span class={entries > LAG_ENTRIES_MAX ? 'badge warning' : 'lag'}>

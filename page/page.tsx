@@ -1,8 +1,10 @@
-// page/: what every node serves at /. Preact draws it, uPlot its charts; scripts/build.mjs bundles it.
+// The entry point of the web console, which every node serves at /. It uses Preact and uPlot, and scripts/build.mjs
+// bundles it.
 //
-// In:   the HTTP interface of its own node, as any other caller has it.
-// Not:  what counts as wrong (ts/doctor), who may do what (the server), markup made of strings (the policy in ts/server/http/page.ts forbids it).
-// Start here, then live.ts.
+// The console uses only the public HTTP API of its own node. Diagnosis is in ts/doctor, and the server enforces
+// permissions. Never build markup from strings: the content security policy in ts/server/http/page.ts forbids it.
+//
+// Start reading here, then page/live.ts.
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type Action, Confirmation } from './actions.js';
@@ -18,7 +20,7 @@ import { SignIn } from './sign-in.js';
 
 const VIEWS = { '#overview': 'Overview', '#shards': 'Shards', '#keys': 'Keys' };
 
-/** With another token, nothing of what was shown stays. */
+/** Remounts the whole console when the token changes, so that no data of the previous user remains. */
 function Page() {
   const [visit, setVisit] = useState(0);
   return <Visit key={visit} onToken={() => setVisit(visit + 1)} />;
@@ -55,7 +57,7 @@ function Visit({ onToken }: { onToken: () => void }) {
               ))}
             </nav>
           )}
-          <span class="gap" />
+          <span class="spacer" />
           <span role="status">
             {verdict && <span class={`badge dot ${trouble ? 'critical' : seen?.diagnosis.state}`}>{verdict}</span>}
           </span>
@@ -75,7 +77,7 @@ function Visit({ onToken }: { onToken: () => void }) {
           </button>
         </div>
       </header>
-      <main class={trouble && 'old'}>
+      <main class={trouble && 'stale'}>
         {trouble && <OutOfTouch trouble={trouble} seen={seen} />}
         {user === null && <SignIn onToken={onToken} />}
         <View view={view} live={live} theme={theme} />
@@ -89,7 +91,7 @@ function View({ view, live: { user, seen, trouble }, theme }: { view: string; li
   if (!user) return null;
   if (seen === undefined || view === '#keys') return <Keys rights={user} />;
   const { status, diagnosis, points } = seen;
-  // Every change of the cluster goes through its leader.
+  // Cluster changes need a leader, so actions are offered only if there is one.
   const act = user.admin && !trouble && status.leader !== null ? setAction : undefined;
   return (
     <>
@@ -118,7 +120,10 @@ function useHash(): string {
   return hash in VIEWS ? hash : '#overview';
 }
 
-/** That of the system, unless the user has chosen the other one. */
+/**
+ * Returns the theme and a function that toggles it. The theme follows the system setting unless the user has overridden
+ * it.
+ */
 function useTheme(): readonly ['light' | 'dark', () => void] {
   const [system] = useState(() => matchMedia('(prefers-color-scheme: dark)'));
   const wanted = (): boolean => (localStorage.getItem('eraft-dark') ?? String(system.matches)) === 'true';

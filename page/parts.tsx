@@ -1,4 +1,4 @@
-// Small things that several views use.
+// Small components that several views share.
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
@@ -21,7 +21,7 @@ export function Icon({ name }: { name: keyof typeof ICONS }) {
   );
 }
 
-/** Text with `code` in it. */
+/** Renders text, with the parts between backticks as inline code. */
 export function Prose({ text }: { text: string }) {
   return <>{text.split('`').map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))}</>;
 }
@@ -33,7 +33,7 @@ interface DialogProps {
   readonly children: ComponentChildren;
 }
 
-/** A form above everything else. The keyboard stays in it, and goes back to where it was. */
+/** A modal form. It traps the keyboard focus, and restores the focus when it closes. */
 export function Dialog({ title, onSubmit, onClose, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
@@ -58,7 +58,10 @@ export function submitted(take: (form: FormData) => void): (event: Event) => voi
   };
 }
 
-/** For fields that hold data: no browser is to correct it, keep it, or send it to a spelling service. */
+/**
+ * Attributes for inputs that hold keys or values. They stop the browser from correcting or saving the text, or sending
+ * it to a spell checker.
+ */
 export const VERBATIM = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
 
 export function Head({ names }: { names: readonly string[] }) {
@@ -76,7 +79,7 @@ export function Head({ names }: { names: readonly string[] }) {
 }
 
 interface PagerProps {
-  /** From 0. */
+  /** The zero-based index of the current page. */
   readonly page: number;
   readonly hasMore: boolean;
   readonly onPage: (page: number) => void;
@@ -86,7 +89,7 @@ export function Pager({ page, hasMore, onPage }: PagerProps) {
   if (page === 0 && !hasMore) return null;
   return (
     <div class="row pager">
-      <span class="soft gap">Page {page + 1}</span>
+      <span class="muted spacer">Page {page + 1}</span>
       <button type="button" disabled={page === 0} onClick={() => onPage(page - 1)}>
         Previous
       </button>

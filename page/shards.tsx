@@ -1,3 +1,4 @@
+// The Shards view: a table of all shards with their replicas, health and actions.
 import { useState } from 'preact/hooks';
 import { amount, counted, named } from '../ts/base/words.js';
 import { idsOf } from '../ts/doctor/finding.js';
@@ -10,14 +11,14 @@ import { Lagging } from './nodes.js';
 import { Head, Pager } from './parts.js';
 
 const PAGE_SHARDS = 50;
-/** Up to so many, each node has a column of its own. */
+/** Up to this many nodes, empty placeholders keep each node in the same position in every row. */
 const COLUMNS_MAX = 9;
-const PARTS = { leads: 'leads', follows: 'follows', learns: 'gets a copy', away: 'is away' };
+const PARTS = { leader: 'leads', follower: 'follows', learner: 'is receiving a copy', unavailable: 'is unavailable' };
 const STATES = {
-  well: ['served', 'ok'],
-  exposed: ['copy missing', 'warning'],
+  well: ['available', 'ok'],
+  exposed: ['replica missing', 'warning'],
   leaderless: ['no leader', 'critical'],
-  down: ['no majority', 'critical'],
+  down: ['no quorum', 'critical'],
 } as const;
 
 export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
@@ -32,9 +33,9 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
     <section aria-label="Shards">
       <div class="row title">
         <h1>{counted(count, 'shard')}</h1>
-        <label class="tick">
+        <label class="checkbox">
           <input type="checkbox" onChange={({ currentTarget }) => setFiltered(currentTarget.checked)} />
-          Only moving or in trouble
+          Only moving or unhealthy
         </label>
         {act && (
           <button type="button" class="primary" onClick={() => act(split())}>
@@ -44,7 +45,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
       </div>
       {count > shards.length && (
         <p class="notice note">
-          These are the first {shards.length}. <code>eraft shard list</code> shows all.
+          Showing the first {shards.length}. <code>eraft shard list</code> shows all.
         </p>
       )}
       {status.replicas.map(
@@ -63,7 +64,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
       <div class="card">
         <table>
           <Head
-            names={['Shard', 'From key', 'Nodes', 'State', 'Lag', 'Size', 'Split', ...(actOnShard ? ['Actions'] : [])]}
+            names={['Shard', 'Start key', 'Nodes', 'State', 'Lag', 'Size', 'Split', ...(actOnShard ? ['Actions'] : [])]}
           />
           <tbody>
             {listed.slice(page * PAGE_SHARDS, (page + 1) * PAGE_SHARDS).map((shard) => (
@@ -71,13 +72,13 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
             ))}
           </tbody>
         </table>
-        {listed.length === 0 && <p class="empty">No shard is moving or in trouble.</p>}
+        {listed.length === 0 && <p class="empty">No shard is moving or unhealthy.</p>}
         <Pager page={page} hasMore={(page + 1) * PAGE_SHARDS < listed.length} onPage={setPage} />
       </div>
-      <p class="row soft legend">
+      <p class="row muted legend">
         {Object.entries(PARTS).map(([part, name]) => (
           <span key={part}>
-            <span class={`seat ${part}`} /> {name}
+            <span class={`replica ${part}`} /> {name}
           </span>
         ))}
       </p>
@@ -91,9 +92,9 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
   const [name, tone] = STATES[state];
   const seat = (node: number) => {
     const part = partOf(node, shard);
-    if (part === undefined) return all.length <= COLUMNS_MAX && <span key={node} class="seat" />;
+    if (part === undefined) return all.length <= COLUMNS_MAX && <span key={node} class="replica" />;
     return (
-      <span key={node} class={`seat ${part}`} role="img" aria-label={`node ${node} ${PARTS[part]}`}>
+      <span key={node} class={`replica ${part}`} role="img" aria-label={`node ${node} ${PARTS[part]}`}>
         {node}
       </span>
     );
@@ -101,10 +102,10 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
   return (
     <tr>
       <th scope="row">Shard {id}</th>
-      <td data-name="From key" class="start">
-        {start === '' ? <span class="soft">the first</span> : <bdi class="data">{preview(start)}</bdi>}
+      <td data-name="Start key" class="start">
+        {start === '' ? <span class="muted">(first)</span> : <bdi class="data">{preview(start)}</bdi>}
       </td>
-      <td data-name="Nodes" class="seats">
+      <td data-name="Nodes" class="replicas">
         {all.map(seat)}
       </td>
       <td data-name="State">
@@ -126,8 +127,8 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
 }
 
 function partOf(node: number, { leader, nodes, learners, missing }: Standing): keyof typeof PARTS | undefined {
-  if (missing.includes(node)) return 'away';
-  if (node === leader) return 'leads';
-  if (nodes.includes(node)) return 'follows';
-  return learners.includes(node) ? 'learns' : undefined;
+  if (missing.includes(node)) return 'unavailable';
+  if (node === leader) return 'leader';
+  if (nodes.includes(node)) return 'follower';
+  return learners.includes(node) ? 'learner' : undefined;
 }

@@ -1,3 +1,4 @@
+// The sign-in form, shown when the node requires a token.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { token } from './api.js';
 import { submitted } from './parts.js';
@@ -16,7 +17,7 @@ export function SignIn({ onToken }: { onToken: () => void }) {
   return (
     <form class="card sign-in" onSubmit={submitted(signIn)}>
       <h1>Sign in</h1>
-      <p class="soft">This cluster asks who you are. Your token stays in this tab until you close it or sign out.</p>
+      <p class="muted">This cluster requires a token. It is kept in this tab until you close the tab or sign out.</p>
       {!isSecureContext && (
         <p class="notice warning">This connection is not encrypted: others on the network can read your token.</p>
       )}
@@ -33,7 +34,7 @@ export function SignIn({ onToken }: { onToken: () => void }) {
       </label>
       {wasRefused && (
         <p class="notice critical" role="alert">
-          That token is not accepted. It may have expired, or been revoked.
+          The token was rejected. It may have expired or been revoked.
         </p>
       )}
       <button type="submit" class="primary">
