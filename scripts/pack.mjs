@@ -1,8 +1,9 @@
-// `npm run pack:all [-- FOLDER]`: the packages of a release, as far as this machine can build them (default folder: build/packages).
+// `npm run pack:all [-- DIR]` builds the release packages that this machine can produce. The default output directory
+// is build/packages.
 //
-// eraft itself, without native code, and for each platform a package that holds nothing but the addon. eraft names all of
-// those as optional dependencies, and npm installs the one that fits. `npm pack` makes something else: one package for this
-// platform alone, complete in itself.
+// A release consists of the main package, which has no native code, and one package per platform that holds only the
+// addon. The main package lists those as optional dependencies, and npm installs the matching one. In contrast, plain
+// `npm pack` produces one self-contained package for the current platform.
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
@@ -10,50 +11,53 @@ import { fileURLToPath } from 'node:url';
 import { NapiCli } from '@napi-rs/cli';
 import { ADDON, BUILD, ROOT } from './lib/paths.mjs';
 
-/** Packs the package in `folder` as it is. Returns the path of the file. */
-function pack(folder, out) {
+/** Runs `npm pack` in `dir`, and returns the path of the tarball. */
+function pack(dir, out) {
   const args = ['pack', '--ignore-scripts', '--json', '--pack-destination', out];
-  const [{ filename }] = JSON.parse(execFileSync('npm', args, { cwd: folder, encoding: 'utf8' }));
+  const [{ filename }] = JSON.parse(execFileSync('npm', args, { cwd: dir, encoding: 'utf8' }));
   return join(out, filename);
 }
 
-/** What a user of the package needs of its manifest. */
-function published({ scripts, devDependencies, overrides, napi, ...manifest }, platforms) {
+/**
+ * Returns the manifest to publish: without development fields and the addon, and with the platform packages as optional
+ * dependencies.
+ */
+function publishedManifest({ scripts, devDependencies, overrides, napi, ...manifest }, platforms) {
   const optionalDependencies = Object.fromEntries(platforms.map((name) => [name, manifest.version]));
   return { ...manifest, files: manifest.files.filter((path) => !path.endsWith('.node')), optionalDependencies };
 }
 
 /**
- * Packs what is built into `out`.
+ * Packs the existing build output into `out`.
  *
- * @returns the files, that of eraft itself last
+ * @returns The paths of the tarballs, with the main package last.
  */
 export async function packAll(out) {
   mkdirSync(out, { recursive: true });
-  const work = mkdtempSync(join(BUILD, '.pack-'));
+  const tempDir = mkdtempSync(join(BUILD, '.pack-'));
   try {
-    const npmDir = join(work, 'platforms');
+    const npmDir = join(tempDir, 'platforms');
     await new NapiCli().createNpmDirs({ cwd: ROOT, npmDir });
-    const folders = readdirSync(npmDir).map((name) => join(npmDir, name));
+    const platformDirs = readdirSync(npmDir).map((name) => join(npmDir, name));
     const manifests = new Map(
-      folders.map((folder) => [folder, JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))]),
+      platformDirs.map((dir) => [dir, JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'))]),
     );
     const files = [];
-    for (const [folder, { main }] of manifests) {
-      if (main !== basename(ADDON)) continue; // of another machine
-      copyFileSync(join(ROOT, ADDON), join(folder, main));
-      files.push(pack(folder, out));
+    for (const [dir, { main }] of manifests) {
+      if (main !== basename(ADDON)) continue; // the package of another platform
+      copyFileSync(join(ROOT, ADDON), join(dir, main));
+      files.push(pack(dir, out));
     }
-    // The list of files is npm's: packed once, taken apart, and packed again with another manifest.
-    execFileSync('tar', ['-xzf', pack(ROOT, work), '-C', work]);
-    const folder = join(work, 'package');
-    const manifest = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'));
+    // Let npm select the files: pack once, extract the tarball, replace the manifest and pack again.
+    execFileSync('tar', ['-xzf', pack(ROOT, tempDir), '-C', tempDir]);
+    const dir = join(tempDir, 'package');
+    const manifest = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'));
     const names = [...manifests.values()].map(({ name }) => name);
-    writeFileSync(join(folder, 'package.json'), `${JSON.stringify(published(manifest, names), null, 2)}\n`);
-    files.push(pack(folder, out));
+    writeFileSync(join(dir, 'package.json'), `${JSON.stringify(publishedManifest(manifest, names), null, 2)}\n`);
+    files.push(pack(dir, out));
     return files;
   } finally {
-    rmSync(work, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 }
 

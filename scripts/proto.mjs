@@ -1,6 +1,6 @@
 // Generates TypeScript and Rust from proto/*.fbs with the flatc that package-lock.json pins.
 //
-// `node scripts/proto.mjs` writes; `node scripts/proto.mjs --check` fails when what is committed differs.
+// `node scripts/proto.mjs` writes the files. With `--check`, it fails if the existing files are out of date.
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -10,10 +10,10 @@ const root = join(dirname(fileURLToPath(import.meta.url)), '..');
 const TYPESCRIPT = join(root, 'ts/proto/generated');
 const RUST = join(root, 'native/core/src/generated');
 
-/** Rust evaluates commands and reads; the frames around them are TypeScript's alone. */
+/** Rust needs only the schema of commands and reads. TypeScript handles all other frames. */
 const RUST_SCHEMAS = new Set(['command']);
 
-/** Path of each generated file to its text. */
+/** Returns a map from the path of each generated file to its contents. */
 async function generate() {
   const flatc = await FlatcRunner.init();
   const out = new Map();
@@ -32,17 +32,17 @@ async function generate() {
   return out;
 }
 
-async function listFiles(folder) {
-  const entries = await readdir(folder, { recursive: true, withFileTypes: true }).catch(() => []);
+async function listFiles(dir) {
+  const entries = await readdir(dir, { recursive: true, withFileTypes: true }).catch(() => []);
   return entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
 }
 
-const wanted = await generate();
+const generated = await generate();
 if (process.argv.includes('--check')) {
   const stale = [];
-  for (const [path, text] of wanted) if ((await readFile(path, 'utf8').catch(() => '')) !== text) stale.push(path);
+  for (const [path, text] of generated) if ((await readFile(path, 'utf8').catch(() => '')) !== text) stale.push(path);
   for (const path of [...(await listFiles(TYPESCRIPT)), ...(await listFiles(RUST))]) {
-    if (!wanted.has(path) && !path.endsWith('/mod.rs')) stale.push(path);
+    if (!generated.has(path) && !path.endsWith('/mod.rs')) stale.push(path);
   }
   if (stale.length > 0) {
     process.stderr.write(`generated code differs from proto/*.fbs; run npm run proto:\n  ${stale.join('\n  ')}\n`);
@@ -50,9 +50,9 @@ if (process.argv.includes('--check')) {
   }
 } else {
   await rm(TYPESCRIPT, { recursive: true, force: true });
-  for (const [path, text] of wanted) {
+  for (const [path, text] of generated) {
     await mkdir(dirname(path), { recursive: true });
     await writeFile(path, text);
   }
-  process.stdout.write(`generated ${wanted.size} files\n`);
+  process.stdout.write(`generated ${generated.size} files\n`);
 }

@@ -1,4 +1,4 @@
-# Three nodes with TLS and access control. It expects the folder eraft-certs beside it. See docs/deployment.md.
+# Three nodes with TLS and access control. Requires an eraft-certs directory next to this file. See docs/deployment.md.
 name: eraft
 
 x-node: &node

@@ -1,6 +1,7 @@
-# Three nodes with TLS and access control, for Kubernetes 1.31 or newer. It expects the Secret "eraft". See docs/deployment.md.
+# Three nodes with TLS and access control, for Kubernetes 1.31 or newer. Requires a Secret named "eraft". See
+# docs/deployment.md.
 
-# A file for each pod, since a pod that loses its volume comes back as another node.
+# Each pod has its own configuration file, because a pod that loses its volume must rejoin under a new node id.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -28,7 +29,7 @@ metadata:
   name: eraft
 spec:
   clusterIP: None
-  # Nodes get ready only after they have found each other.
+  # Nodes become ready only after they have connected to each other, so DNS must list them before that.
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: eraft }
   ports:
@@ -43,9 +44,9 @@ spec:
   serviceName: eraft
   replicas: 3
   ordinals: { start: 1 }
-  # The first pod cannot get ready alone. Updates still go one by one.
+  # The first pod cannot become ready without the others. Rolling updates still proceed one pod at a time.
   podManagementPolicy: Parallel
-  # Ready means that it serves. This is its time to catch up before the next one stops.
+  # A ready node may still be catching up. Give it time before a rolling update stops the next pod.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: eraft }
@@ -63,7 +64,7 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Remove this to try it on fewer than three machines.
+      # Remove this rule to run on fewer than three machines, for testing.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -83,7 +84,8 @@ spec:
             - serve
             - --config=/etc/eraft/nodes/$(POD).toml
             - --advertise=$(POD).eraft.$(NAMESPACE).svc:2460
-            # The full name is in the pod's own hosts file; DNS may still know its last address.
+            # The fully qualified name resolves through the pod's /etc/hosts. DNS may still return the pod's previous
+            # address.
             - --peer-listen=$(POD).eraft.$(NAMESPACE).svc.cluster.local:2470
             - --auth
             - --root-token-file=/etc/eraft/secrets/root.token
@@ -94,7 +96,7 @@ spec:
           ports:
             - { name: clients, containerPort: 2460 }
             - { name: peers, containerPort: 2470 }
-          # /health needs no leader, and answers while the data are recovered.
+          # /health does not require a leader, and also responds during recovery at startup.
           livenessProbe:
             httpGet: { scheme: HTTPS, port: clients, path: /health }
             timeoutSeconds: 5
@@ -103,7 +105,7 @@ spec:
             httpGet: { scheme: HTTPS, port: clients, path: /ready }
             timeoutSeconds: 3
             periodSeconds: 5
-          # No limit for the processor: a throttled leader holds up every write.
+          # No CPU limit, because a throttled leader delays every write.
           resources:
             requests: { cpu: "1", memory: 2Gi }
             limits: { memory: 2Gi }
@@ -135,7 +137,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: eraft }
 ---
-# Only nodes reach the port for nodes.
+# Only eraft pods may connect to the peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
-# Alerts for eraft. critical: somebody has to act now. warning: within a working day.
-# One job is one cluster. The first two rules expect it to be named "eraft"; the others take any name.
+# Alerting rules for eraft. Severity critical: act immediately. Severity warning: act within a working day.
+# Each Prometheus job is one cluster. The first two rules expect the job name "eraft"; the others work with any name.
 groups:
   - name: eraft
     rules:
@@ -8,30 +8,30 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "Prometheus reaches no node of eraft."
+          summary: "Prometheus cannot scrape any eraft node."
           remedy: >-
-            Run `eraft doctor`. If the cluster is well, the Targets page of Prometheus says why it is not read: look at
-            the token, the certificate and the addresses.
+            Run `eraft doctor`. If the cluster is healthy, the Targets page of Prometheus shows why scraping fails:
+            check the token, the certificate and the addresses.
 
       - alert: EraftNodeDown
         expr: up{job="eraft"} == 0
         for: 3m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} is not responding."
           remedy: >-
-            Start it again, and read its log. If its disk is lost, start a new node with --join and run `eraft node
-            replace OLD NEW`. Stop no other node until then.
+            Restart the node and read its log. If its disk is lost, start a new node with --join and run `eraft node
+            replace OLD NEW`. Do not stop another node until then.
 
       - alert: EraftNoLeader
         expr: eraft_leader_id == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader of the cluster."
+          summary: "{{ $labels.instance }} has no known cluster leader."
           remedy: >-
-            Most voting nodes must run and reach each other. `eraft status` names those that are missing: start them, or
-            repair the network. Use `eraft recover` only if they are lost for good.
+            A majority of the voting nodes must be running and connected. `eraft status` lists the unreachable nodes:
+            start them, or repair the network. Use `eraft recover` only if they are permanently lost.
 
       - alert: EraftShardWithoutLeader
         expr: eraft_shards_leaderless > 0
@@ -40,47 +40,48 @@ groups:
         annotations:
           summary: "{{ $value }} shards on {{ $labels.instance }} have no leader."
           remedy: >-
-            `eraft status` names the shards and their nodes. Start the nodes that are away.
+            `eraft status` lists the affected shards and their nodes. Start the nodes that are unreachable.
 
       - alert: EraftNodeTakesNoPart
         expr: eraft_role{role=~"failed|unknown"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} runs, but takes no part: its role is {{ $labels.role }}."
+          summary: "{{ $labels.instance }} is running but not participating in the cluster: its role is {{ $labels.role }}."
           remedy: >-
-            `eraft status` says why. If it has failed, check the disk and follow the message. If it is unknown, its
-            folder was emptied: let it join as a new node, and run `eraft node replace OLD NEW`.
+            `eraft status` shows the reason. If the node has failed, check its disk and follow the error message. If the
+            cluster does not recognize it, its data directory was emptied: let it join as a new node, then run `eraft
+            node replace OLD NEW`.
 
       - alert: EraftPeerUnreachable
         expr: eraft_peer_connected == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not reach node {{ $labels.peer }}."
+          summary: "{{ $labels.instance }} cannot reach node {{ $labels.peer }}."
           remedy: >-
-            `eraft status` gives the address and the reason. Check the name, the firewall and the certificates of both
-            nodes.
+            `eraft status` shows the address and the reason. Check the host name, the firewall and the certificates of
+            both nodes.
 
       - alert: EraftLeaderChangesOften
         expr: increase(eraft_leader_changes_total[15m]) > 4 * (eraft_shards_held + 1)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} sees leaders change again and again."
+          summary: "{{ $labels.instance }} observes frequent leader changes."
           remedy: >-
-            Look for pauses of the machines, the disks or the network: run `eraft doctor`. If they cannot be avoided,
-            raise --election-timeout-ms.
+            Run `eraft doctor` to find pauses of machines, disks or the network. If the pauses cannot be avoided, raise
+            --election-timeout-ms.
 
       - alert: EraftNodeBehind
         expr: eraft_shards_behind > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not catch up."
+          summary: "{{ $labels.instance }} is lagging and has not caught up."
           remedy: >-
-            `eraft status` shows how far it is. Check its disk and network. If both have time to spare, raise
-            --snapshot-bytes-per-second-max and --catch-up-bytes-per-second-max.
+            `eraft status` shows the progress of the node. Check its disk and network. If both have spare capacity,
+            raise --snapshot-bytes-per-second-max and --catch-up-bytes-per-second-max.
 
       - alert: EraftDiskFull
         expr: max_over_time(eraft_disk_full[2m]) == 1
@@ -88,51 +89,51 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
           remedy: >-
-            Free space or enlarge the disk; `eraft snapshot` shortens the log. Delete nothing in the data folder. No
-            restart is needed.
+            Free some space or enlarge the disk; `eraft snapshot` compacts the log. Do not delete files in the data
+            directory. No restart is needed.
 
       - alert: EraftDiskFillsUp
         expr: eraft_disk_available_bytes / eraft_disk_size_bytes < 0.15
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left."
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free space."
           remedy: >-
-            Enlarge it, delete keys, or lower --max-log-bytes. Plan for three times the data.
+            Enlarge the disk, delete keys, or lower --max-log-bytes. Provision three times the size of the data.
 
       - alert: EraftDiskStalled
         expr: eraft_log_sync_pending_seconds > 10
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has not answered for {{ $value | humanizeDuration }}."
+          summary: "An fsync on {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}."
           remedy: >-
-            Check the device and the log of the kernel. If the disk does not come back, replace the node.
+            Check the device and the kernel log. If the disk does not recover, replace the node.
 
       - alert: EraftDiskSlow
         expr: histogram_quantile(0.99, rate(eraft_log_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One of 100 syncs on {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more."
+          summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           remedy: >-
-            Give eraft a local SSD, and move other work off that disk.
+            Put the data directory on a local SSD, and move other workloads off that disk.
 
       - alert: EraftLogDamaged
         expr: eraft_log_damaged == 1
         labels: { severity: warning }
         annotations:
-          summary: "The log of {{ $labels.instance }} was damaged, or is an old copy."
+          summary: "The Raft log of {{ $labels.instance }} is corrupt or was rolled back to an older copy."
           remedy: >-
-            Keep all other nodes running until it has repaired itself. Then check its disk.
+            Keep all other nodes running until this node has repaired its log. Then check its disk.
 
       - alert: EraftStoreStalled
         expr: avg_over_time(eraft_store_stalled[10m]) > 0.3
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The store of {{ $labels.instance }} holds writes back."
+          summary: "The store of {{ $labels.instance }} is stalling writes."
           remedy: >-
-            It cannot merge its files as fast as you write. Give it more cores or a faster disk, or raise
+            RocksDB compaction cannot keep up with the write load. Give the node more cores or a faster disk, or raise
             --memtable-bytes.
 
       - alert: EraftWritesSlow
@@ -140,9 +141,9 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One of 100 writes on {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more."
+          summary: "The p99 write latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           remedy: >-
-            Compare the panels "Disk sync" and "Event loop" of the dashboard. If both are well, check the network
+            Check the "Disk sync" and "Event loop" panels of the dashboard. If both look normal, check the network
             between the nodes.
 
       - alert: EraftOverloaded
@@ -150,10 +151,10 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests a second for its limits."
+          summary: "{{ $labels.instance }} is overloaded and rejects {{ $value | humanize }} requests per second."
           remedy: >-
-            The error that clients get names the limit. Send less at once, raise that limit, or spread the load with
-            `eraft shard split` and more nodes.
+            The error that clients receive names the exceeded limit. Reduce the concurrency of the clients, raise that
+            limit, or spread the load with `eraft shard split` and more nodes.
 
       - alert: EraftFileDescriptorsLow
         expr: process_open_fds / process_max_fds > 0.7 and on (job, instance) eraft_build_info
@@ -168,41 +169,43 @@ groups:
         expr: eraft_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends in less than 14 days."
+          summary: "A certificate of {{ $labels.instance }} expires in less than 14 days."
           remedy: >-
-            Make a new one with `eraft cert` or your own authority, and replace the files. eraft reads them without a
-            restart.
+            Create a new certificate with `eraft cert` or your own certificate authority, and replace the files. eraft
+            reloads them without a restart.
 
       - alert: EraftCertificateExpires
         expr: eraft_tls_certificate_expiry_timestamp_seconds - time() < 2 * 86400
         labels: { severity: critical }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends in less than 2 days, or has ended."
+          summary: "A certificate of {{ $labels.instance }} expires in less than 2 days, or has expired."
           remedy: >-
-            Replace its files now: after its end, clients and nodes cannot connect. eraft reads them without a restart.
+            Replace the certificate files now: once the certificate expires, clients and nodes cannot connect. eraft
+            reloads the files without a restart.
 
       - alert: EraftCertificateNotTaken
         expr: eraft_tls_reload_failed == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot use its new TLS files, and goes on with the old ones."
+          summary: "{{ $labels.instance }} failed to reload its TLS files and still uses the old ones."
           remedy: >-
-            Its log says what is wrong with them. Correct them before the node restarts.
+            The log of the node shows the error. Correct the files before the node restarts.
 
       - alert: EraftVersionsDiffer
         expr: count by (job) (count by (job, version) (eraft_build_info)) > 1
         for: 6h
         labels: { severity: warning }
         annotations:
-          summary: "The nodes run {{ $value }} versions of eraft."
+          summary: "The nodes run {{ $value }} different versions of eraft."
           remedy: >-
-            Finish the upgrade. `eraft status --json` has the version of each node.
+            Finish the upgrade. `eraft status --json` shows the version of each node.
 
       - alert: EraftLogLinesLost
         expr: increase(eraft_log_lines_dropped_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot write its log lines."
+          summary: "{{ $labels.instance }} is dropping log lines."
           remedy: >-
-            Check what reads its standard error, and the space of the disk that it goes to.
+            Check the process that reads the standard error of the node, and the free space of the disk that it is
+            written to.

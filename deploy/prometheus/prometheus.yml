@@ -1,4 +1,4 @@
-# Reads a cluster with TLS and access control. Paths are relative to this file. See docs/monitoring.md.
+# Scrapes a cluster that uses TLS and access control. Paths are relative to this file. See docs/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -13,5 +13,5 @@ scrape_configs:
     authorization:
       credentials_file: eraft.token
     static_configs:
-      # Every node by a name that its certificate has; never a load balancer.
+      # List every node under a name or address that its certificate covers. Do not scrape through a load balancer.
       - targets: ["10.0.0.1:2460", "10.0.0.2:2460", "10.0.0.3:2460"]

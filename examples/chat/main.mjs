@@ -1,28 +1,28 @@
-// A chat. Who comes reads the messages of the last day first.
+// A chat room. A new participant first receives the messages of the last day, then new messages as they arrive.
 //
-//   node main.mjs alice    and with other names in other terminals; Ctrl-D leaves
+//   node main.mjs alice    # run with other names in other terminals; Ctrl-D exits
 import { createInterface } from 'node:readline';
 import { Client } from 'eraft/client';
 
-const KEEP_MS = 24 * 60 * 60_000;
-const name = process.argv[2] ?? 'somebody';
+const MESSAGE_TTL_MS = 24 * 60 * 60_000;
+const name = process.argv[2] ?? 'anonymous';
 
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
 const kv = client.as('utf8', 'utf8');
 
-async function listen() {
+async function printMessages() {
   for await (const change of kv.watch({ prefix: 'chat/', initial: true })) {
     if (change.type === 'put') console.log(change.value);
     if (change.type === 'ready') console.log('-- type a message');
   }
 }
 
-async function speak() {
+async function sendMessages() {
   for await (const line of createInterface({ input: process.stdin })) {
     const { value: number } = await kv.increment('chat-count');
-    await kv.put(`chat/${String(number).padStart(12, '0')}`, `${name}: ${line}`, { ttlMs: KEEP_MS });
+    await kv.put(`chat/${String(number).padStart(12, '0')}`, `${name}: ${line}`, { ttlMs: MESSAGE_TTL_MS });
   }
-  await client.close(); // ends the watch, too
+  await client.close(); // also ends the watch
 }
 
-await Promise.all([listen(), speak()]);
+await Promise.all([printMessages(), sendMessages()]);

@@ -1,7 +1,7 @@
-// A job queue. Jobs are taken in order, each by one worker. The job of a worker that dies goes to another one.
+// A job queue. Jobs are claimed in order, each by one worker. If a worker dies, another worker claims its job.
 //
-//   node main.mjs work            in as many terminals as you like
-//   node main.mjs add 2000 500    two jobs, which take so many milliseconds
+//   node main.mjs work            # run in as many terminals as you like
+//   node main.mjs add 2000 500    # adds two jobs, which take 2000 ms and 500 ms
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Client } from 'eraft/client';
 
@@ -15,40 +15,42 @@ async function add(job) {
 }
 
 async function work() {
-  // First the jobs that wait, then each new one; and each whose lock is gone, as its worker may have died.
+  // Try the existing jobs, then each new job. Also retry a job when its lock is deleted, because its worker may have
+  // died.
   for await (const { type, key } of kv.watch({ prefix: 'jobs/', initial: true })) {
-    if (type === 'put' && !key.endsWith('/lock')) await attempt(key);
-    if (type === 'delete' && key.endsWith('/lock')) await attempt(key.slice(0, -'/lock'.length));
+    if (type === 'put' && !key.endsWith('/lock')) await tryJob(key);
+    if (type === 'delete' && key.endsWith('/lock')) await tryJob(key.slice(0, -'/lock'.length));
   }
 }
 
-async function attempt(key) {
+async function tryJob(key) {
   for (;;) {
     try {
-      return (await kv.has(key)) && (await take(key));
+      return (await kv.has(key)) && (await claimAndRun(key));
     } catch (error) {
-      if (error.code === 'ERAFT_LOCK_TAKEN') return; // another worker has it
+      if (error.code === 'ERAFT_LOCK_TAKEN') return; // another worker holds the lock
       console.error(`${key}: ${error.message}`);
       await sleep(1_000);
     }
   }
 }
 
-async function take(key) {
-  const held = await kv.lock(`${key}/lock`, { ttlMs: 3_000, wait: false });
+async function claimAndRun(key) {
+  const lock = await kv.lock(`${key}/lock`, { ttlMs: 3_000, wait: false });
   try {
     const job = await kv.get(key);
-    if (job === undefined) return; // done meanwhile
+    if (job === undefined) return; // another worker has finished the job
     console.log(`begun ${key}`);
-    await sleep(Number(job), undefined, { signal: held.lost }); // your work. It may be begun twice
-    // It is finished once: only by whoever still holds the lock.
-    const { ok } = await kv.transact([{ delete: key }], { when: [{ key: `${key}/lock`, revision: held.token }] });
+    // Do the real work here. A job may be started more than once.
+    await sleep(Number(job), undefined, { signal: lock.lost });
+    // A job is completed only once: the delete succeeds only if this worker still holds the lock.
+    const { ok } = await kv.transact([{ delete: key }], { when: [{ key: `${key}/lock`, revision: lock.token }] });
     if (ok) console.log(`done ${key}`);
   } finally {
-    await held.release();
+    await lock.release();
   }
 }
 
-const [what, ...jobs] = process.argv.slice(2);
-if (what === 'add') for (const job of jobs) await add(job);
+const [command, ...jobs] = process.argv.slice(2);
+if (command === 'add') for (const job of jobs) await add(job);
 else await work();

@@ -1,19 +1,20 @@
-// A ledger as a state machine. It knows nothing of replication: eraft gives each replica the same commands in the same order.
-const text = new TextDecoder();
+// A ledger as a state machine. It contains no replication logic: eraft applies the same commands in the same order on
+// every replica.
+const decoder = new TextDecoder();
 
 export class Ledger {
-  /** Account to cents. */
+  /** The balance of each account, in cents. */
   balances = new Map();
-  /** All that was ever deposited. */
+  /** The total of all deposits, in cents. */
   deposited = 0;
 
-  /** A command is JSON: `{ to, cents }` deposits, `{ from, to, cents }` transfers. */
+  /** Applies JSON commands: `{ to, cents }` is a deposit, and `{ from, to, cents }` is a transfer. */
   apply(commands) {
-    return commands.map((command) => this.#book(parse(command)));
+    return commands.map((command) => this.#execute(parse(command)));
   }
 
-  // What is wrong with a command is a result. An exception would stop every replica.
-  #book({ from, to, cents }) {
+  // An invalid command returns an error result. Throwing an exception would stop every replica.
+  #execute({ from, to, cents }) {
     if (typeof to !== 'string' || !Number.isSafeInteger(cents) || cents <= 0) return { ok: false, why: 'malformed' };
     if (from === undefined) {
       if (!Number.isSafeInteger(this.deposited + cents)) return { ok: false, why: 'too much' };
@@ -26,21 +27,21 @@ export class Ledger {
     return { ok: true, balance: this.query(from ?? to) };
   }
 
-  /** The balance of an account. */
+  /** Returns the balance of an account. */
   query(account) {
     return this.balances.get(account) ?? 0;
   }
 
-  /** Piece by piece, so that a large ledger is never one large string. */
+  /** Yields the state in small chunks, so that a large ledger is never held in one string. */
   *snapshot() {
     yield JSON.stringify({ deposited: this.deposited });
     for (const [account, cents] of this.balances) yield JSON.stringify({ account, cents });
   }
 
-  async restore(pieces) {
+  async restore(chunks) {
     this.balances.clear();
-    for await (const piece of pieces) {
-      const { deposited, account, cents } = JSON.parse(text.decode(piece));
+    for await (const chunk of chunks) {
+      const { deposited, account, cents } = JSON.parse(decoder.decode(chunk));
       if (account === undefined) this.deposited = deposited;
       else this.balances.set(account, cents);
     }
@@ -49,7 +50,7 @@ export class Ledger {
 
 function parse(command) {
   try {
-    return JSON.parse(text.decode(command)) ?? {};
+    return JSON.parse(decoder.decode(command)) ?? {};
   } catch {
     return {};
   }

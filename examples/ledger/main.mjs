@@ -1,4 +1,4 @@
-// One replica of the ledger, behind HTTP. README.md shows how to start three.
+// Runs one replica of the ledger and serves it over HTTP. README.md shows how to start three replicas.
 import { createServer } from 'node:http';
 import { parseArgs } from 'node:util';
 import { Replica } from 'eraft';
@@ -7,7 +7,7 @@ import { Ledger } from './ledger.mjs';
 const { values: flags } = parseArgs({
   options: {
     id: { type: 'string', default: '1' },
-    peers: { type: 'string' }, // host:port of replica 1, 2, 3, with commas between; none: a single replica
+    peers: { type: 'string' }, // comma-separated host:port of replicas 1, 2, 3; omit for a single replica
     port: { type: 'string', default: '8080' },
     dir: { type: 'string' },
   },
@@ -23,7 +23,7 @@ replica.on('failed', (error) => {
   throw error;
 });
 
-async function answer({ method, url }) {
+async function handleRequest({ method, url }) {
   const { account, from, to, cents } = Object.fromEntries(new URL(url, 'http://ledger').searchParams);
   if (method !== 'POST') return [200, { balance: await replica.query(account) }];
   const result = await replica.propose(JSON.stringify({ from, to, cents: Number(cents) }));
@@ -31,8 +31,8 @@ async function answer({ method, url }) {
 }
 
 const server = createServer(async (request, response) => {
-  // `outcome` tells the caller whether the money may have moved.
-  const [status, body] = await answer(request).catch(({ code, outcome }) => [503, { code, outcome }]);
+  // `outcome` says whether the failed transfer may still have been applied.
+  const [status, body] = await handleRequest(request).catch(({ code, outcome }) => [503, { code, outcome }]);
   response.writeHead(status, { 'content-type': 'application/json' }).end(`${JSON.stringify(body)}\n`);
 });
 

@@ -1,4 +1,4 @@
-// Settings that change in all processes at once, and are read from memory.
+// Live configuration: every process keeps an in-memory copy of the settings, which a watch keeps up to date.
 //
 //   node main.mjs
 //   eraft put config/theme dark
@@ -9,23 +9,23 @@ const PREFIX = 'config/';
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
 const kv = client.as('utf8', 'utf8');
 
-const draft = new Map();
-let isWhole = false;
+const config = new Map();
+let isComplete = false;
 
-// Batch by batch: what one transaction has changed comes into force together.
+// Process whole batches, so that all changes of one transaction take effect together.
 for await (const { changes } of kv.watch({ prefix: PREFIX, initial: true }).batches()) {
   for (const change of changes) {
-    if (change.type === 'put') draft.set(change.key.slice(PREFIX.length), change.value);
-    if (change.type === 'delete') draft.delete(change.key.slice(PREFIX.length));
-    if (change.type === 'ready') isWhole = true;
+    if (change.type === 'put') config.set(change.key.slice(PREFIX.length), change.value);
+    if (change.type === 'delete') config.delete(change.key.slice(PREFIX.length));
+    if (change.type === 'ready') isComplete = true;
     if (change.type === 'reset') {
-      draft.clear();
-      isWhole = false;
+      config.clear();
+      isComplete = false;
     }
   }
-  if (isWhole && changes.length > 0) use(Object.fromEntries(draft));
+  if (isComplete && changes.length > 0) applySettings(Object.fromEntries(config));
 }
 
-function use(settings) {
+function applySettings(settings) {
   console.log(JSON.stringify(settings));
 }

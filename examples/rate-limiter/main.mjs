@@ -1,4 +1,4 @@
-// A web server that answers each address five times a minute, counted for all its processes together.
+// A web server that allows five requests per minute from each IP address. The count is shared by all server processes.
 //
 //   PORT=3000 node main.mjs
 //   curl -i localhost:3000
@@ -13,7 +13,7 @@ const kv = client.as('utf8', 'utf8');
 
 const server = createServer(async (request, response) => {
   try {
-    // The first request begins the window. The counter goes with its end.
+    // The first request creates the counter and starts the window. The counter expires when the window ends.
     const { value } = await kv.increment(`rate/${request.socket.remoteAddress}`, 1, { ttlMs: WINDOW_MS });
     if (value > LIMIT) response.writeHead(429).end('too many requests\n');
     else response.end(`${LIMIT - value} left\n`);

@@ -1,4 +1,5 @@
-// Sessions of a Fastify server. All its processes know them, and they end half an hour after their last use.
+// Session storage for a Fastify server. Sessions are shared by all server processes, and expire 30 minutes after their
+// last use.
 //
 //   npm install fastify @fastify/cookie
 //   PORT=3000 node main.mjs
@@ -16,7 +17,7 @@ const kv = client.as('utf8', 'utf8');
 const app = Fastify().register(cookie);
 
 app.post('/sign-in/:user', async (request, reply) => {
-  const id = randomUUID(); // check the password first
+  const id = randomUUID(); // a real server must check the password first
   await kv.put(`session/${id}`, JSON.stringify({ user: request.params.user }), { ttlMs: IDLE_MS });
   return reply.setCookie('session', id, { path: '/', httpOnly: true, sameSite: 'lax' }).send({ ok: true });
 });

@@ -1,42 +1,43 @@
-// The documents as a site, in build/site. All its links are relative: it works from a folder, and below any address.
+// Builds the documentation site in build/site. All links are relative, so the site works from a local directory and
+// under any URL prefix.
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import Eleventy from '@11ty/eleventy';
 import { ROOT } from '../lib/paths.mjs';
-import { readPages, readParts } from './pages.mjs';
+import { readPages, readMenu } from './pages.mjs';
 
 const SITE = 'build/site';
 
-/** A script, as a page in a folder may not fetch JSON. */
-function searchable(pages) {
-  const all = pages
+/** Returns the search data as a script, because a page that is opened from a file: URL cannot fetch JSON. */
+function searchDataScript(pages) {
+  const entries = pages
     .filter(({ path }) => path.endsWith('.md'))
     .flatMap(({ url, sections }) =>
       sections.map(({ id, title, text }) => ({ id: `${url}#${id}`, page: sections[0].title, title, text })),
     );
-  return `window.sections = ${JSON.stringify(all)};`;
+  return `window.sections = ${JSON.stringify(entries)};`;
 }
 
 function config(eleventy) {
-  const { pages, pictures } = readPages();
-  const parts = readParts();
-  const order = parts.flatMap(({ items }) => items).filter(({ onPath }) => onPath);
+  const { pages, images } = readPages();
+  const menu = readMenu();
+  const readingOrder = menu.flatMap(({ items }) => items).filter(({ isSequential }) => isSequential);
   const add = (url, text, data) => eleventy.addTemplate(`${url}.11ty.js`, () => text, { ...data, permalink: url });
   for (const { url, html, sections } of pages) {
-    const at = order.findIndex((item) => item.url === url);
-    const around = at < 0 ? {} : { previous: order[at - 1], next: order[at + 1] };
+    const position = readingOrder.findIndex((item) => item.url === url);
+    const adjacentPages = position < 0 ? {} : { previous: readingOrder[position - 1], next: readingOrder[position + 1] };
     const root = '../'.repeat(url.split('/').length - 1);
-    add(url, html, { layout: 'page.njk', url, root, parts, sections, ...around });
+    add(url, html, { layout: 'page.njk', url, root, menu, sections, ...adjacentPages });
   }
-  add('sections.js', searchable(pages));
+  add('sections.js', searchDataScript(pages));
   eleventy.setIncludesDirectory('theme');
   eleventy.addPassthroughCopy({
     'scripts/site/theme/site.css': 'site.css',
     'scripts/site/theme/site.js': 'site.js',
     'node_modules/minisearch/dist/umd/index.js': 'minisearch.js',
     'node_modules/minisearch/LICENSE.txt': 'minisearch-license.txt',
-    ...Object.fromEntries(pictures.map((path) => [path, path])),
+    ...Object.fromEntries(images.map((path) => [path, path])),
   });
 }
 

@@ -1,4 +1,4 @@
-// Markdown as GitHub shows it, with the same anchors, so that one link is right in both places.
+// Renders Markdown with GitHub's heading anchors, so that the same link works on GitHub and on the site.
 import Slugger from 'github-slugger';
 import hljs from 'highlight.js';
 import MarkdownIt from 'markdown-it';
@@ -6,7 +6,7 @@ import MarkdownIt from 'markdown-it';
 const markdown = new MarkdownIt({
   highlight: (code, language) => (hljs.getLanguage(language) ? hljs.highlight(code, { language }).value : ''),
 });
-// What is wider than a phone scrolls by itself, also by keyboard.
+// Wrap tables in a focusable container, so that wide ones scroll horizontally, also with the keyboard.
 markdown.renderer.rules.table_open = () => '<div class="wide" tabindex="0"><table>';
 markdown.renderer.rules.table_close = () => '</table></div>';
 
@@ -15,10 +15,12 @@ function textOf(token) {
 }
 
 /**
- * @param relink - for the address of a link or picture, gives its `url` in the site, and its `title` in the menu
- * @returns the HTML, and for each heading its `id`, `level`, `title` and the `text` below it
+ * Renders one Markdown document.
+ *
+ * @param resolveLink - Maps the target of a link or image to its `url` on the site and its `title` in the menu.
+ * @returns The HTML, and one section per heading, with its `id`, `level`, `title` and `text`.
  */
-export function render(source, relink) {
+export function render(source, resolveLink) {
   const tokens = markdown.parse(source, {});
   const slugger = new Slugger();
   const sections = [];
@@ -29,13 +31,13 @@ export function render(source, relink) {
       token.attrSet('id', id);
       sections.push({ id, level: token.markup.length, title, text: '' });
     } else if (token.content !== '' && sections.length > 0) sections.at(-1).text += `${textOf(token)} `;
-    for (const [at, child] of token.children?.entries() ?? []) {
-      const name = { link_open: 'href', image: 'src' }[child.type];
-      if (name === undefined) continue;
-      const { url, title } = relink(child.attrGet(name));
-      child.attrSet(name, url);
-      // Readers of the site see no file names.
-      const label = token.children[at + 1];
+    for (const [childIndex, child] of token.children?.entries() ?? []) {
+      const attribute = { link_open: 'href', image: 'src' }[child.type];
+      if (attribute === undefined) continue;
+      const { url, title } = resolveLink(child.attrGet(attribute));
+      child.attrSet(attribute, url);
+      // If the link text is a file name, show the page title instead.
+      const label = token.children[childIndex + 1];
       if (title !== undefined && /^\S+\.md$/.test(label.content)) label.content = title;
     }
   }

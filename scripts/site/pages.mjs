@@ -1,17 +1,20 @@
-// What the site is made of: the table of contents, and all that links lead to from there. Paths are those of the clone.
+// Collects the site's pages: the table of contents, and every file that is reachable from it through links. Paths are
+// relative to the repository root.
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { basename, dirname, extname, join, relative } from 'node:path';
 import { ROOT } from '../lib/paths.mjs';
 import { render } from './markdown.mjs';
 
-const CONTENTS = 'docs/README.md';
-const PICTURE = /\.(png|svg|jpg|webp)$/;
+const TABLE_OF_CONTENTS = 'docs/README.md';
+const IMAGE_PATTERN = /\.(png|svg|jpg|webp)$/;
 
 function urlOf(path) {
-  return PICTURE.test(path) ? path : `${path.replace(/README\.md$/, 'index').replace(/\.md$/, '')}.html`;
+  return IMAGE_PATTERN.test(path) ? path : `${path.replace(/README\.md$/, 'index').replace(/\.md$/, '')}.html`;
 }
 
-/** A folder is shown as a list, and any other file that is no Markdown as one block of code. */
+/**
+ * Returns the Markdown for a path. A directory becomes a list of links, and a non-Markdown file becomes one code block.
+ */
 function markdownOf(path) {
   const file = join(ROOT, path);
   if (statSync(file).isDirectory())
@@ -20,39 +23,42 @@ function markdownOf(path) {
   return path.endsWith('.md') ? text : `# ${path}\n~~~~${extname(path).slice(1) || basename(path)}\n${text}`;
 }
 
-/** The menu: each `##` of the table of contents, with the links that begin the items of its list. */
-export function readParts() {
-  const [, ...parts] = markdownOf(CONTENTS).split(/^## /m);
-  return parts.map((part) => ({
-    title: part.split('\n', 1)[0],
-    items: [...part.matchAll(/^(-|\d+\.) \[(.+?)\]\((.+?)\)/gm)].map(([, mark, title, path]) => ({
+/**
+ * Returns the menu. Each `##` heading of the table of contents is a section, whose entries are the links that start its
+ * list items.
+ */
+export function readMenu() {
+  const [, ...sections] = markdownOf(TABLE_OF_CONTENTS).split(/^## /m);
+  return sections.map((section) => ({
+    title: section.split('\n', 1)[0],
+    items: [...section.matchAll(/^(-|\d+\.) \[(.+?)\]\((.+?)\)/gm)].map(([, listMarker, title, path]) => ({
       title,
-      url: urlOf(join(dirname(CONTENTS), path)),
-      onPath: mark !== '-', // numbered: to be read in this order
+      url: urlOf(join(dirname(TABLE_OF_CONTENTS), path)),
+      isSequential: listMarker !== '-', // numbered items get previous and next links
     })),
   }));
 }
 
-/** @throws Error for a link to a file that is not there */
+/** @throws Error if a link points to a missing file. */
 export function readPages() {
-  const menu = readParts().flatMap(({ items }) => items);
-  const paths = new Set([CONTENTS]);
-  const relink = (from, link) => {
+  const menu = readMenu().flatMap(({ items }) => items);
+  const paths = new Set([TABLE_OF_CONTENTS]);
+  const resolveLink = (from, link) => {
     if (/^(\w+:|#)/.test(link)) return { url: link };
     const [file, anchor] = link.split('#');
-    const named = relative(ROOT, join(ROOT, dirname(from), decodeURI(file)));
-    const path = [join(named, 'README.md'), named].find((each) => existsSync(join(ROOT, each)));
-    if (path === undefined || path.startsWith('..')) throw new Error(`${from} links to ${link}, which is not there`);
+    const target = relative(ROOT, join(ROOT, dirname(from), decodeURI(file)));
+    const path = [join(target, 'README.md'), target].find((candidate) => existsSync(join(ROOT, candidate)));
+    if (path === undefined || path.startsWith('..')) throw new Error(`${from} links to ${link}, which does not exist in the repository`);
     paths.add(path);
     const url = relative(dirname(from), urlOf(path)) + (anchor === undefined ? '' : `#${anchor}`);
     return { url, title: menu.find((item) => item.url === urlOf(path))?.title };
   };
   const pages = [];
-  const pictures = [];
-  // The set grows while it is walked.
+  const images = [];
+  // Rendering a page adds its link targets to `paths`, and this loop visits them too.
   for (const path of paths) {
-    if (PICTURE.test(path)) pictures.push(path);
-    else pages.push({ path, url: urlOf(path), ...render(markdownOf(path), (link) => relink(path, link)) });
+    if (IMAGE_PATTERN.test(path)) images.push(path);
+    else pages.push({ path, url: urlOf(path), ...render(markdownOf(path), (link) => resolveLink(path, link)) });
   }
-  return { pages, pictures };
+  return { pages, images };
 }

@@ -1,4 +1,4 @@
-// The search. Its library and the text of all pages are loaded when somebody begins to type.
+// Site search. The search library and the page text are loaded on the first keystroke.
 const root = document.currentScript.src;
 const search = document.querySelector('search');
 const [input, list] = search.children;
@@ -6,9 +6,9 @@ const RESULTS_MAX = 10;
 let index;
 
 function element(name, properties, ...children) {
-  const made = Object.assign(document.createElement(name), properties);
-  made.append(...children);
-  return made;
+  const node = Object.assign(document.createElement(name), properties);
+  node.append(...children);
+  return node;
 }
 
 function load(name) {
@@ -17,27 +17,27 @@ function load(name) {
   });
 }
 
-async function makeIndex() {
+async function buildIndex() {
   await Promise.all([load('minisearch.js'), load('sections.js')]);
-  const made = new window.MiniSearch({ fields: ['title', 'text'], storeFields: ['title', 'page'] });
-  made.addAll(window.sections);
-  return made;
+  const miniSearch = new window.MiniSearch({ fields: ['title', 'text'], storeFields: ['title', 'page'] });
+  miniSearch.addAll(window.sections);
+  return miniSearch;
 }
 
 input.addEventListener('input', async () => {
-  index ??= makeIndex();
-  const found = (await index).search(input.value, { prefix: true, combineWith: 'AND', boost: { title: 3 } });
-  const items = found
+  index ??= buildIndex();
+  const results = (await index).search(input.value, { prefix: true, combineWith: 'AND', boost: { title: 3 } });
+  const items = results
     .slice(0, RESULTS_MAX)
     .map(({ id, title, page }) => element('a', { href: new URL(id, root) }, title, element('small', {}, page)));
-  if (items.length === 0 && input.value.trim() !== '') items.push('Nothing found');
+  if (items.length === 0 && input.value.trim() !== '') items.push('No results');
   list.replaceChildren(...items.map((item) => element('li', {}, item)));
 });
 input.addEventListener('keydown', ({ key }) => key === 'Enter' && list.querySelector('a')?.click());
 document.addEventListener('click', ({ target }) => target !== input && list.replaceChildren());
 search.hidden = false;
 
-// The menu may be longer than the window.
+// Scroll the menu to the current page, because the menu may be taller than the window.
 const current = document.querySelector('[aria-current]');
 const menu = document.querySelector('.menu');
 if (current !== null) menu.scrollTop = current.offsetTop + 3 * current.offsetHeight - menu.clientHeight;
