@@ -1,4 +1,5 @@
-//! One `CommandBatch`, verified: FlatBuffers structure first, then every rule of `proto/command.fbs`.
+//! Parses and validates a `CommandBatch`: first its FlatBuffers structure, then every rule of
+//! `proto/command.fbs`.
 
 use super::error::malformed;
 use super::header::{Header, Parts, check_command, check_lengths, check_part, is_condition};
@@ -7,41 +8,43 @@ use super::root::root;
 use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 use crate::generated::command::eraft::command as fbs;
 
-/// What a batch may hold besides its headers and its data. More would be fields that this version does not know.
+/// The bytes that a batch may contain in addition to its headers and data. A larger batch would
+/// have fields that this version does not know.
 const OVERHEAD_BYTES_MAX: usize = 128;
 
-/// What the proposer must know of a verified batch.
+/// The facts about a validated batch that the leader needs to propose it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSummary {
-    /// Commands, parts of transactions not counted: the revisions that the batch takes.
+    /// The number of commands, excluding sub-commands. Each one consumes a revision.
     pub commands: u32,
-    /// The batch registers a session.
+    /// True if the batch registers a session.
     pub register: bool,
 }
 
-/// A verified batch, borrowed from its bytes.
+/// A validated batch that borrows from its encoded bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
     pub session: u64,
     pub sequence: u64,
     pub acknowledged: u64,
-    /// Of the session, or of the one that is registered.
+    /// The secret of the batch's session, or of the session that it registers.
     pub secret: u64,
-    /// Commands, parts of transactions not counted.
+    /// The number of commands, excluding sub-commands.
     pub count: u32,
-    /// Results of such a batch follow from its first revision: puts and deletes without `previous`, or a register.
+    /// True if the results can be derived from the first revision. This holds for a register
+    /// command, and for puts and deletes without `flag::PREVIOUS`.
     pub plain: bool,
     pub register: bool,
-    /// It is about the cluster's own rows.
+    /// True if the batch addresses system keys.
     pub system: bool,
-    /// Its keys may be those of other groups.
+    /// True if the keys may belong to other shards.
     pub wide: bool,
     headers: &'a [[u8; COMMAND_HEADER_BYTES]],
     data: &'a [u8],
 }
 
 impl<'a> BatchView<'a> {
-    /// Headers of commands and parts, with their bytes, in order.
+    /// Iterates over the commands and their sub-commands, in order.
     pub fn commands(&self) -> Commands<'a> {
         Commands {
             headers: self.headers.iter(),
@@ -49,18 +52,18 @@ impl<'a> BatchView<'a> {
         }
     }
 
-    /// Headers, parts of transactions included.
+    /// Returns the number of headers, including those of sub-commands.
     pub fn headers(&self) -> usize {
         self.headers.len()
     }
 }
 
-/// One header of a verified batch with its bytes.
+/// A command or sub-command of a validated batch, with its key and value.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
     pub kind: u8,
     pub flags: u8,
-    /// Of a transaction: how many of the following headers belong to it.
+    /// The number of sub-commands that follow. Only transact and Redis commands have any.
     pub parts: u16,
     pub key: &'a [u8],
     pub value: &'a [u8],
@@ -72,7 +75,7 @@ impl Command<'_> {
         is_condition(self.kind)
     }
 
-    /// The time to live that a put, increment, touch or lock asks for; 0: none.
+    /// Returns the TTL of a put, increment, touch or lock command. Zero means no TTL.
     pub fn ttl_ms(&self) -> u64 {
         match self.kind {
             kind::INCREMENT => self.value.try_into().map_or(0, u64::from_le_bytes),
@@ -81,7 +84,7 @@ impl Command<'_> {
     }
 }
 
-/// Iterator of `BatchView::commands`.
+/// The iterator that `BatchView::commands` returns.
 #[derive(Clone)]
 pub struct Commands<'a> {
     headers: std::slice::Iter<'a, [u8; COMMAND_HEADER_BYTES]>,
@@ -108,9 +111,9 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// Whether the batch may be proposed. Allocates nothing.
+/// Checks that a batch may be proposed. Does not allocate.
 ///
-/// `bytes` is one `CommandBatch` without padding behind it.
+/// `bytes` is one `CommandBatch`, without trailing padding.
 pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
     let batch = parse_batch(bytes)?;
     Ok(BatchSummary {
@@ -119,7 +122,7 @@ pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
     })
 }
 
-/// `verify_batch`, with the batch itself.
+/// Validates a batch like `verify_batch`, and returns a view of it.
 pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
     let table = root::<fbs::CommandBatch>(bytes, BATCH_BYTES_MAX, "not a CommandBatch")?;
     let headers = table.commands().map_or(&[][..], |vector| vector.bytes());
@@ -128,7 +131,7 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
     if !rest.is_empty()
         || bytes.len() - headers.len() * COMMAND_HEADER_BYTES > data.len() + OVERHEAD_BYTES_MAX
     {
-        return malformed("more in a batch than headers and data");
+        return malformed("the batch contains extra bytes besides its headers and data");
     }
     if headers.len() > BATCH_COMMANDS_MAX {
         return Err(BatchError::TooLarge {
@@ -159,38 +162,38 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
 fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
     if batch.session == 0 {
         if batch.sequence != 0 || batch.acknowledged != 0 {
-            return malformed("a sequence without a session");
+            return malformed("a batch without a session has a sequence number");
         }
         return Ok(());
     }
     if batch.session.max(batch.sequence) > NUMBER_MAX as u64 {
-        return malformed("a session or sequence of 2^53 or more");
+        return malformed("the session id or sequence number exceeds 2^53 - 1");
     }
     if batch.acknowledged >= batch.sequence {
-        return malformed("a batch acknowledges itself or a later one");
+        return malformed("the batch acknowledges its own or a later sequence number");
     }
     if batch.sequence - batch.acknowledged > SESSION_WINDOW as u64 {
-        return malformed("a batch beyond the window of its session");
+        return malformed("the session has too many unacknowledged batches");
     }
     Ok(())
 }
 
-/// May this command stand in this batch?
+/// Checks that a command is compatible with the batch's flags and its other commands.
 fn check_company(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
     let is_alone = || batch.headers.len() == 1 && batch.session == 0 && !batch.system;
     match header.kind {
         _ if batch.wide != (header.flags & flag::WIDE != 0) || (batch.wide && batch.system) => {
-            malformed("wide commands among others")
+            malformed("cross-shard commands cannot be mixed with other commands or use system keys")
         }
-        kind::USERS if !batch.system => malformed("users among the keys of clients"),
-        kind::LEND..=kind::FORGET if !is_alone() => malformed("a step of a loan that is not alone"),
+        kind::USERS if !batch.system => malformed("the users command requires a system batch"),
+        kind::LEND..=kind::FORGET if !is_alone() => malformed("a two-phase commit step must be alone in a non-system batch without a session"),
         _ => Ok(()),
     }
 }
 
 fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
-        return malformed("a batch without commands");
+        return malformed("the batch has no commands");
     }
     let mut parts = Parts::default();
     let mut bytes = 0usize;
@@ -198,10 +201,10 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     for raw in batch.headers {
         let header = Header::read(raw);
         check_lengths(&header)?;
-        // At most BATCH_COMMANDS_MAX times the limits of one key and value: far from overflow.
+        // The sum cannot overflow: the number of commands and each length are bounded.
         bytes += header.key_length + header.value_length;
         if header.reserved != 0 {
-            return malformed("a reserved field that is not 0");
+            return malformed("a reserved field is not 0");
         }
         if parts.left > 0 {
             check_part(&header, &mut parts)?;
@@ -216,10 +219,10 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         check_command(&header, &mut parts)?;
     }
     if parts.left > 0 {
-        return malformed("a transaction with fewer parts than it says");
+        return malformed("a transaction has fewer sub-commands than its header declares");
     }
     if bytes != batch.data.len() {
-        return malformed("lengths that do not add up to the data");
+        return malformed("the key and value lengths do not add up to the data length");
     }
     if ranges > BATCH_RANGES_MAX {
         return Err(BatchError::TooLarge {
@@ -228,10 +231,10 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         });
     }
     if batch.register && (batch.headers.len() != 1 || batch.session != 0) {
-        return malformed("a register command that is not alone");
+        return malformed("a register command must be alone in a batch without a session");
     }
     if (batch.secret != 0) != (batch.register || batch.session != 0) {
-        return malformed("a session without a secret, or a secret without a session");
+        return malformed("a batch must have a secret if and only if it uses or registers a session");
     }
     Ok(())
 }

@@ -1,24 +1,25 @@
-//! Why a batch, or a read, is refused.
+//! Validation errors for write batches and read requests.
 
 use super::limits;
 
-/// A refusal of bytes from a client. Says the same on every replica: it follows from the bytes alone.
+/// The reason why a client's request is invalid. It depends only on the request's bytes, so all
+/// replicas agree on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    #[error("a key is empty")]
+    #[error("the key is empty")]
     KeyEmpty,
-    #[error("a key has {bytes} bytes, the most is {max}", max = limits::KEY_BYTES_MAX)]
+    #[error("the key has {bytes} bytes; the limit is {max}", max = limits::KEY_BYTES_MAX)]
     KeyTooLarge { bytes: usize },
-    #[error("a value has {bytes} bytes, the most is {max}", max = limits::VALUE_BYTES_MAX)]
+    #[error("the value has {bytes} bytes; the limit is {max}", max = limits::VALUE_BYTES_MAX)]
     ValueTooLarge { bytes: usize },
-    #[error("a request of {bytes} bytes and {commands} commands is over the limit")]
+    #[error("the request is too large ({bytes} bytes, {commands} commands); split it into smaller requests")]
     TooLarge { bytes: usize, commands: usize },
     #[error("malformed: {what}")]
     Malformed { what: &'static str },
 }
 
 impl BatchError {
-    /// The error's number in `ts/base/errors.ts`.
+    /// Returns the numeric code that `ts/base/errors.ts` defines for this error.
     pub fn wire(self) -> u16 {
         match self {
             BatchError::KeyEmpty => 20,

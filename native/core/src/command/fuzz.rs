@@ -1,4 +1,4 @@
-//! Fuzzers of what clients ask, and of the records that carry it.
+//! Fuzz targets for client requests, and for the log records that carry them.
 //!
 //! Reaches: batch.rs header.rs payload.rs requests.rs split.rs record.rs
 
@@ -93,7 +93,7 @@ pub(crate) const RECORDS: Target = &[
     ),
 ];
 
-/// Evaluation believes all of this.
+/// Checks the invariants of a parsed batch that execution relies on.
 fn batch(bytes: &mut [u8]) -> bool {
     let Ok(batch) = parse_batch(bytes) else {
         return false;
@@ -126,7 +126,7 @@ fn records(bytes: &mut [u8]) -> bool {
     record::parse(bytes).is_ok()
 }
 
-/// Yields their checksums.
+/// Fixes the checksum of each record in `bytes`, and yields the checksums.
 pub(crate) fn repair_records(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let length = record::padded(length_at(bytes, 4)?);
@@ -154,7 +154,8 @@ pub(crate) fn payload_of(all: &[impl AsRef<[u8]>]) -> Vec<u8> {
     payload
 }
 
-/// Every kind of command. As the first record of a log, they register session 100 and use it.
+/// Returns batches that cover every kind of command. When executed as the first record of a log,
+/// they register session 100 and use it.
 pub(crate) fn sample_batches() -> Samples {
     use kind::*;
     let (claim, rival) = ("0123456789abcdef", "fedcba9876543210");
@@ -168,8 +169,9 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["a", "n", "t"]),
         &list(&["n"]),
         &list(&["incr", "n"]),
-    ]); // behind its fences
-    let name = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0"; // of the lend below, with revision 119
+    ]); // two ACL scopes, then the command
+    // The lock id of the prepare command below, which has revision 119.
+    let name = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
     let parcel = &[
         name,
         "\0\0\0\0\0\0\0\0\x01\0\0\0",
@@ -246,7 +248,7 @@ pub(crate) fn sample_batches() -> Samples {
     ]
 }
 
-/// Of each command: kind, parts, key, value, number.
+/// Builds a batch from tuples of kind, sub-command count, key, value and number.
 fn batch_of(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
     for &(kind, parts, key, value, number) in commands {
@@ -315,7 +317,8 @@ pub(crate) fn sample_changes() -> Vec<u8> {
     })
 }
 
-/// Fields that have their default are written too, so that edits find them.
+/// Builds a table that also contains fields with default values, so that the fuzzer can mutate
+/// them.
 fn table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     builder.force_defaults(true);

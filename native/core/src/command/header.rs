@@ -1,4 +1,4 @@
-//! One `CommandHeader`: which fields each kind has a use for, and within which bounds.
+//! Validates a `CommandHeader`: which fields each kind of command uses, and their bounds.
 
 use super::error::malformed;
 use super::limits::{BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -33,7 +33,7 @@ impl Header {
     }
 }
 
-/// Where the check stands within a transaction.
+/// The validation state within the sub-commands of a transact or Redis command.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) left: usize,
@@ -42,7 +42,7 @@ pub(super) struct Parts {
 }
 
 pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
-    // The bounds of a range may be the successor of the longest key.
+    // A range bound may be the successor of the longest key, which is one byte longer.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
@@ -67,7 +67,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// A command of the batch itself.
+/// Validates a top-level command, and prepares `parts` for its sub-commands.
 pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
     let flags = match header.kind {
         kind::PUT | kind::DELETE => flag::PREVIOUS | flag::WIDE,
@@ -78,10 +78,10 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
         _ => 0,
     };
     if header.flags & !flags != 0 {
-        return malformed("a flag that its command does not have");
+        return malformed("a flag is not valid for this kind of command");
     }
     if (header.parts != 0) != (header.kind == kind::TRANSACT) && header.kind != kind::REDIS {
-        return malformed("a count of parts that does not fit its command");
+        return malformed("the sub-command count is not valid for this kind of command");
     }
     *parts = Parts {
         left: header.parts as usize,
@@ -91,17 +91,17 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
     match header.kind {
         kind::TRANSACT | kind::REGISTER => demand_nothing(header, true, true),
         kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
-            malformed("a time that cannot be")
+            malformed("the timestamp of a Redis command is out of range")
         }
         kind::REDIS => demand_key(header),
         kind::DELETE_RANGE
             if header.number < -1 || header.number > DELETE_RANGE_KEYS_MAX as i64 =>
         {
-            malformed("a range with such a limit")
+            malformed("the limit of a deleteRange command is out of range")
         }
         kind::DELETE_RANGE => Ok(()),
         kind::PUT..=kind::INCREMENT => check_operation(header),
-        kind::JOURNAL if header.number != 0 => malformed("a number without use"),
+        kind::JOURNAL if header.number != 0 => malformed("the number of a journal command must be 0"),
         kind::JOURNAL => demand_key(header),
         kind::TOUCH => {
             demand_key(header)?;
@@ -109,18 +109,18 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
             demand_nothing(header, false, false)
         }
         kind::USERS if header.key_length != 0 || header.number < 0 => {
-            malformed("users with a key, or a revision that cannot be")
+            malformed("a users command has a key or a negative revision")
         }
         kind::USERS => Ok(()),
         kind::EXPIRE => demand_nothing(header, false, true),
         kind::KEEP => demand_key(header).and(demand_nothing(header, false, true)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),
         kind::LEND..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
-            malformed("a number that cannot be")
+            malformed("the number of a two-phase commit step is out of range")
         }
         kind::LEND | kind::RETURN => demand_key(header),
         kind::BORROW | kind::RELEASE | kind::FORGET if header.key_length == 0 => Ok(()),
-        _ => malformed("an unknown kind of command"),
+        _ => malformed("unknown command kind"),
     }
 }
 
@@ -128,10 +128,10 @@ fn check_lock(header: &Header) -> Result<(), BatchError> {
     demand_key(header)?;
     let has_value = header.kind == kind::LOCK && header.value_length > CLAIM_BYTES;
     if header.value_length != CLAIM_BYTES && !has_value {
-        return malformed("a request for a lock without its name");
+        return malformed("the value of a lock command is not a 16-byte request id");
     }
     match header.kind {
-        kind::UNLOCK if header.number != 0 => malformed("a number without use"),
+        kind::UNLOCK if header.number != 0 => malformed("the number of an unlock command must be 0"),
         kind::UNLOCK => Ok(()),
         _ => demand_ttl(header, 1),
     }
@@ -140,26 +140,26 @@ fn check_lock(header: &Header) -> Result<(), BatchError> {
 fn demand_ttl(header: &Header, least: i64) -> Result<(), BatchError> {
     match (least..=NUMBER_MAX).contains(&header.number) {
         true => Ok(()),
-        false => malformed("a time to live that cannot be"),
+        false => malformed("the TTL is out of range"),
     }
 }
 
-/// A part of a transaction.
+/// Validates a sub-command of a transact or Redis command.
 pub(super) fn check_part(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
     parts.left -= 1;
     if header.flags != 0 || header.parts != 0 {
-        return malformed("a part of a transaction with flags or parts");
+        return malformed("a sub-command has flags or sub-commands of its own");
     }
     if parts.of_redis {
         return demand_key(header).and(match header.kind {
             kind::USES => demand_nothing(header, false, true),
             kind::UNCHANGED if header.number == 0 => Ok(()),
-            _ => malformed("an unknown part of a Redis request"),
+            _ => malformed("invalid sub-command in a Redis command"),
         });
     }
     if is_condition(header.kind) {
         if parts.operations {
-            return malformed("a condition behind an operation");
+            return malformed("a condition follows an operation");
         }
         return check_condition(header);
     }
@@ -171,10 +171,10 @@ fn check_condition(header: &Header) -> Result<(), BatchError> {
     demand_key(header)?;
     match header.kind {
         kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
-            malformed("a revision that cannot be")
+            malformed("the revision of a condition is out of range")
         }
         kind::REVISION_IS => demand_nothing(header, false, false),
-        kind::VALUE_IS if header.number != 0 => malformed("a number without use"),
+        kind::VALUE_IS if header.number != 0 => malformed("the number of a valueIs condition must be 0"),
         kind::VALUE_IS => Ok(()),
         _ => demand_nothing(header, false, true),
     }
@@ -182,18 +182,18 @@ fn check_condition(header: &Header) -> Result<(), BatchError> {
 
 fn check_operation(header: &Header) -> Result<(), BatchError> {
     if !(kind::PUT..=kind::INCREMENT).contains(&header.kind) {
-        return malformed("an unknown kind of operation");
+        return malformed("unknown operation kind");
     }
     demand_key(header)?;
     match header.kind {
         kind::PUT => demand_ttl(header, 0),
-        kind::APPEND if header.number != 0 => malformed("a number without use"),
+        kind::APPEND if header.number != 0 => malformed("the number of an append operation must be 0"),
         kind::APPEND => Ok(()),
         kind::DELETE => demand_nothing(header, false, true),
         kind::INCREMENT if header.number.unsigned_abs() > NUMBER_MAX as u64 => {
-            malformed("a summand beyond 2^53")
+            malformed("the increment is outside ±(2^53 - 1)")
         }
-        _ if header.value_length == size_of::<u64>() => Ok(()), // increment, with a time to live
+        _ if header.value_length == size_of::<u64>() => Ok(()), // an increment with a TTL
         _ => demand_nothing(header, false, false),
     }
 }
@@ -206,11 +206,12 @@ fn demand_key(header: &Header) -> Result<(), BatchError> {
     }
 }
 
-/// The value has no use, nor have the key and the number where asked.
+/// Requires an empty value. Also requires an empty key if `check_key` is set, and a zero number if
+/// `check_number` is set.
 fn demand_nothing(header: &Header, key: bool, number: bool) -> Result<(), BatchError> {
     if header.value_length != 0 || (key && header.key_length != 0) || (number && header.number != 0)
     {
-        return malformed("a key, value or number without use");
+        return malformed("a key, value or number is set that this kind of command does not use");
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! The limits that a cluster shares, equal to `LIMITS` of `ts/base/limits.ts`.
+//! The limits that all nodes of a cluster share. They must equal `LIMITS` in `ts/base/limits.ts`.
 //!
-//! A test of the TypeScript side parses this file: each line `pub const NAME: usize = <product of integers>;` must have
-//! its namesake there, and the other way round.
+//! A TypeScript test parses this file. Each public `usize` constant must be a product of integers
+//! on one line, and both files must define the same names.
 
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -21,11 +21,12 @@ pub const HISTORY_MS: usize = 10 * 60_000;
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Of one encoded reply: it must fit in a client frame with its header, and in the engine's framing.
+/// The limit for one encoded response. It leaves space in a client frame for the frame header and
+/// the storage engine's framing.
 pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
 
 const _: () = assert!(ENTRY_BYTES_MAX == crate::record::RECORD_PAYLOAD_BYTES_MAX);
-// A reply always has room for the headers of the largest batch and one value.
+// A response always has space for the headers of the largest batch, plus one value.
 const _: () = assert!(BATCH_COMMANDS_MAX * 24 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_MAX);
 const _: () = assert!(READ_KEYS_MAX * 16 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_MAX);
 // The largest legal put fits into a batch, and the largest batch into an entry.

@@ -1,11 +1,14 @@
-//! What a client may send into the log: the shape of a `CommandBatch`, and the limits that every replica shares.
+//! Parses and validates client requests, and defines the limits that all nodes share. Start reading
+//! at `batch.rs`.
 //!
-//! In:   bytes of a `CommandBatch` (`proto/command.fbs`), as a client sent them.
-//! Out:  a verdict before the batch is proposed (`verify_batch`), and the parsed batch for apply (`parse_batch`).
-//! Not:  what a command does (`store`), or any state: the verdict follows from the bytes alone.
+//! Input: the bytes of a `CommandBatch` (`proto/command.fbs`), as a client sent them.
+//! Output: a validation result before the batch is proposed (`verify_batch`), and the parsed batch
+//! for apply (`parse_batch`).
+//! Out of scope: the effects of commands (see `store`), and any state. Validation depends only on
+//! the bytes.
 //! May import: `generated`, `record`.
 //!
-//! Apply parses with the same function, so nothing unverified is ever evaluated. Start at `batch.rs`.
+//! Apply uses the same parser, so an invalid batch is never executed.
 
 mod batch;
 mod error;
@@ -26,7 +29,7 @@ pub use payload::{PayloadError, batches, push_batch};
 pub use requests::{ChangePlan, ReadRequest, ScanPlan, parse_changes, parse_read, parse_scan};
 pub use split::Split;
 
-/// The kinds of `CommandHeader.kind`.
+/// The values of `CommandHeader.kind`. `proto/command.fbs` describes each command.
 pub mod kind {
     pub const PUT: u8 = 1;
     pub const APPEND: u8 = 2;
@@ -61,25 +64,26 @@ pub mod kind {
 pub mod flag {
     /// Return the previous entry (put, delete).
     pub const PREVIOUS: u8 = 1;
-    /// Begin at the end (deleteRange with a limit).
+    /// Delete from the end of the range (deleteRange with a limit).
     pub const FROM_END: u8 = 2;
     /// Reply in RESP3 (redis).
     pub const RESP3: u8 = 4;
     /// Do nothing if a watched key has changed (redis).
     pub const IF_UNCHANGED: u8 = 8;
-    /// The value begins with the prefixes of the keys that may be reached (redis).
+    /// The value begins with the ACL scopes: the key prefixes that may be read, and those that may
+    /// be written (redis).
     pub const FENCED: u8 = 16;
-    /// Its keys may be those of other groups. All commands of a batch have it, or none.
+    /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
     pub const WIDE: u8 = 32;
-    /// For the leader alone: how it waits for keys that are taken (lend).
+    /// Two bits that select how the leader waits for locked keys (prepare). Execution ignores them.
     pub const WAITING: u8 = 1 | 2;
 }
 
-/// Bytes of a `CommandHeader`.
+/// The size of an encoded `CommandHeader`.
 pub const COMMAND_HEADER_BYTES: usize = 24;
 
-/// Bytes that name a request for a lock.
+/// The size of the id that identifies a lock request.
 pub const CLAIM_BYTES: usize = 16;
 
-/// Numbers that JavaScript must hold exactly stay within this, on either side of zero.
+/// The largest integer that JavaScript represents exactly (`Number.MAX_SAFE_INTEGER`).
 pub const NUMBER_MAX: i64 = (1 << 53) - 1;

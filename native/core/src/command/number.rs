@@ -1,9 +1,10 @@
-//! Counters are stored as text.
+//! Parses counters, which are stored as decimal text.
 
 /// `i64::MIN` has the longest text.
 const NUMBER_BYTES_MAX: usize = 20;
 
-/// The canonical text of an i64 and nothing else: no sign for plus, no zeros in front, no spaces, no `-0`.
+/// Parses the canonical decimal form of an i64. Rejects a plus sign, leading zeros, spaces and
+/// `-0`.
 pub(crate) fn parse_number(text: &[u8]) -> Option<i64> {
     if text.len() > NUMBER_BYTES_MAX {
         return None;

@@ -1,22 +1,22 @@
-//! The payload of a commands record: the batches of one turn.
+//! The payload of a commands record: the client batches that the leader collected in one turn.
 //!
 //! ```text
 //! 0        4      8
-//! | length | zero | CommandBatch … | zero padding to 8 | the next one …
+//! | length | zero | CommandBatch … | zero padding to 8 | next batch …
 //! ```
 
-/// Bytes before each batch.
+/// The size of the length and zero fields before each batch.
 const BATCH_PREFIX_BYTES: usize = 8;
 const BATCH_ALIGN: usize = 8;
 
 /// The payload is not a sequence of batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the payload of a commands record is not a sequence of batches (at byte {offset})")]
+#[error("the payload of a commands record has invalid batch framing at byte {offset}")]
 pub struct PayloadError {
     pub offset: usize,
 }
 
-/// Appends one batch as a commands record carries it.
+/// Appends one batch, with its prefix and padding, to a payload.
 pub fn push_batch(payload: &mut Vec<u8>, batch: &[u8]) {
     payload.extend_from_slice(&(batch.len() as u32).to_le_bytes());
     payload.extend_from_slice(&[0; 4]);
@@ -24,12 +24,12 @@ pub fn push_batch(payload: &mut Vec<u8>, batch: &[u8]) {
     payload.resize(payload.len().next_multiple_of(BATCH_ALIGN), 0);
 }
 
-/// The batches of a payload, in order. Ends after the first error.
+/// Iterates over the batches of a payload, and stops after the first error.
 pub fn batches(payload: &[u8]) -> Batches<'_> {
     Batches { payload, offset: 0 }
 }
 
-/// Iterator of `batches`.
+/// The iterator that `batches` returns.
 pub struct Batches<'a> {
     payload: &'a [u8],
     offset: usize,

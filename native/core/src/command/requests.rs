@@ -1,4 +1,4 @@
-//! Reads as clients send them, verified: `ReadBatch`, `ScanRequest` and `ChangeRequest`.
+//! Parses and validates read requests: `ReadBatch`, `ScanRequest` and `ChangeRequest`.
 
 use super::BatchError;
 use super::error::malformed;
@@ -9,35 +9,37 @@ use crate::generated::command::eraft::command as fbs;
 const NO_VALUES: u8 = 1;
 const LINEARIZABLE: u8 = 0;
 const MARKS: u8 = 2;
-/// The keys are to be of one moment, however stale. One that is lent may be behind the others.
+/// The flag that requires all keys to come from one point in time, even in a stale read. A locked
+/// key fails such a read, because its value may lag behind the others.
 const TOGETHER: u8 = 4;
-/// The highest consistency.
+/// The consistency level that reads from a cross-shard snapshot. It is the highest valid value.
 const OF_CUT: u8 = 2;
 
-/// Point reads of one client.
+/// A validated batch of point reads.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest<'a> {
-    /// Existence and revision only.
+    /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// It must not miss a write up to this revision.
+    /// The read must see every write up to this revision.
     pub needs: u64,
-    /// Absent keys are to have a mark in place of a revision.
+    /// If true, each absent key gets an absence token in place of a revision.
     pub marks: bool,
-    /// Of this cut, and not of the present.
+    /// The cross-shard snapshot to read from, or `None` for the current state.
     pub cut: Option<u64>,
-    /// Of the cluster's own rows.
+    /// True if the request addresses system keys.
     pub system: bool,
     lengths: &'a [[u8; 4]],
     data: &'a [u8],
 }
 
 impl<'a> ReadRequest<'a> {
-    /// How many keys.
+    /// Returns the number of keys.
     pub fn count(&self) -> usize {
         self.lengths.len()
     }
 
-    /// The keys, in order. Their lengths add up to the data: `parse_read` has seen to it.
+    /// Iterates over the keys in order. `parse_read` has checked that their lengths add up to the
+    /// data length.
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut data = self.data;
         self.lengths.iter().map(move |length| {
@@ -48,26 +50,27 @@ impl<'a> ReadRequest<'a> {
     }
 }
 
-/// One page of a scan.
+/// A validated request for one page of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanPlan<'a> {
-    /// Inclusive; empty: from the first key.
+    /// The inclusive start. Empty means unbounded.
     pub first: &'a [u8],
-    /// Exclusive; empty: to the last key.
+    /// The exclusive end. Empty means unbounded.
     pub end: &'a [u8],
     pub reverse: bool,
     pub keys_only: bool,
     pub limit: usize,
     pub page_bytes: usize,
-    /// 0: the present. 1: open a pinned view. Else: the id of one.
+    /// Zero reads the current state, and 1 pins a new read snapshot. Any other value is the id of
+    /// an existing snapshot.
     pub snapshot: u64,
-    /// It must not miss a write up to this revision.
+    /// The scan must see every write up to this revision.
     pub needs: u64,
-    /// Of the cluster's own rows.
+    /// True if the request addresses system keys.
     pub system: bool,
 }
 
-/// One page of a group's history: see `ChangeRequest`.
+/// A validated request for one page of a group's change log. See `ChangeRequest` in the schema.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangePlan<'a> {
     pub position: u64,
@@ -79,7 +82,7 @@ pub struct ChangePlan<'a> {
     pub keys_only: bool,
 }
 
-/// Verifies a `ChangeRequest`.
+/// Parses and validates a `ChangeRequest`.
 pub fn parse_changes(bytes: &[u8]) -> Result<ChangePlan<'_>, BatchError> {
     let table = root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
     let keys = [table.first(), table.end(), table.unsent()];
@@ -89,7 +92,7 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ChangePlan<'_>, BatchError> {
         return Err(BatchError::KeyTooLarge { bytes });
     }
     if !unsent.is_empty() && (unsent < first || (!end.is_empty() && unsent > end)) {
-        return malformed("keys to be told that are outside of the range");
+        return malformed("the first unsent key is outside the watched range");
     }
     Ok(ChangePlan {
         position: table.position(),
@@ -109,7 +112,7 @@ fn needs(consistency: u8, min_revision: u64) -> u64 {
     }
 }
 
-/// Verifies a `ReadBatch`.
+/// Parses and validates a `ReadBatch`.
 pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     let table = root::<fbs::ReadBatch>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ReadBatch")?;
     let lengths = table.key_lengths().map_or(&[][..], |vector| vector.bytes());
@@ -133,10 +136,10 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
         sum += length;
     }
     if !rest.is_empty() || sum != data.len() {
-        return malformed("key lengths that do not add up to the data");
+        return malformed("the key lengths do not add up to the data length");
     }
     if table.consistency() > OF_CUT || table.flags() & !(NO_VALUES | MARKS | TOGETHER) != 0 {
-        return malformed("an unknown consistency or flag");
+        return malformed("unknown consistency level or flag");
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
@@ -152,7 +155,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     })
 }
 
-/// Verifies a `ScanRequest`.
+/// Parses and validates a `ScanRequest`.
 pub fn parse_scan(bytes: &[u8]) -> Result<ScanPlan<'_>, BatchError> {
     let table = root::<fbs::ScanRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ScanRequest")?;
     let plan = ScanPlan {
@@ -166,17 +169,17 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ScanPlan<'_>, BatchError> {
         needs: needs(table.consistency(), table.min_revision()),
         system: table.system(),
     };
-    // The successor of the longest key is one byte longer than it.
+    // A bound may be the successor of the longest key, which is one byte longer.
     for key in [plan.first, plan.end] {
         if key.len() > KEY_BYTES_MAX + 1 {
             return Err(BatchError::KeyTooLarge { bytes: key.len() });
         }
     }
     if plan.limit == 0 || plan.limit > SCAN_PAGE_ENTRIES_MAX {
-        return malformed("a limit of a page that is 0 or too large");
+        return malformed("the page limit is 0 or exceeds the maximum");
     }
     if table.consistency() > 1 {
-        return malformed("an unknown consistency");
+        return malformed("unknown consistency level");
     }
     Ok(plan)
 }

@@ -2,10 +2,11 @@ use flatbuffers::{Follow, Verifiable, VerifierOptions};
 
 use super::BatchError;
 
-/// The verifier looks at some bytes of a table twice.
+/// Slack for the verifier's size limit. The verifier counts some bytes of a table twice.
 const APPARENT_BYTES_EXTRA: usize = 128;
 
-/// The one table that `bytes` holds, verified as far as FlatBuffers knows it; `otherwise` says that it is none.
+/// Runs the FlatBuffers verifier on `bytes`, and returns the root table. If verification fails, the
+/// error carries `error_message`.
 pub fn root<'a, T: Follow<'a> + Verifiable + 'a>(
     bytes: &'a [u8],
     bytes_max: usize,

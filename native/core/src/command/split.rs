@@ -1,10 +1,10 @@
-//! The payload of a split record: what a group parts with, and who gets it.
+//! The payload of a split record: the split key, and the id and membership of the child group.
 //!
 //! ```text
-//! 0       1      4             8              12              16
-//! | 1 u8  | zero | new group   | key length   | conf length   | key … | conf … |
+//! 0             1      4             8              12              16
+//! | version = 1 | zero | child group | key length   | conf length   | key … | conf … |
 //! ```
-//! Little-endian. `conf`: the `ConfState` with which the new group begins.
+//! Numbers are little-endian. `conf` is the child's initial `ConfState`.
 
 use super::limits::KEY_BYTES_MAX;
 use crate::record::CONF_BYTES_MAX;
@@ -14,9 +14,9 @@ const HEAD_BYTES: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Split {
-    /// Its id: not 0.
+    /// The id of the child group. Never zero.
     pub group: u32,
-    /// The first one that it gets; empty: it gets everything.
+    /// The child's first key. If it is empty, the child receives all client keys.
     pub key: Vec<u8>,
     pub conf: Vec<u8>,
 }
@@ -32,7 +32,7 @@ impl Split {
         out
     }
 
-    /// None: malformed.
+    /// Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<Split> {
         let (head, rest) = payload.split_first_chunk::<HEAD_BYTES>()?;
         let number =
