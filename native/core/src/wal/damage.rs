@@ -1,16 +1,19 @@
-//! The note beside a log that was damaged: what of it is left, what is set aside, and what it may have promised.
+//! The repair state of a corrupted WAL, stored in the file `damage`. It records which part of the
+//! WAL is intact, which segments are quarantined, and which votes and entries each group may have
+//! acknowledged.
 //!
-//! It is durable before anything is changed, and stays until every group is repaired. Without damage there is no note.
+//! The file is made durable before repair changes any segment, and is kept until every group is
+//! repaired. A healthy WAL does not have this file.
 //!
 //! ```text
-//!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 set aside
-//! 16 id u64 | 24 first segment u64 | 32 last segment u64, 0: none is left | 40 offset u64 | 48 sequence u64
-//! 56 previous u32 | 60 groups u32 | 64 set aside u32 | 68 zero u32
-//! 72 numbers of the segments to set aside, u64 each; then for each group:
-//!    0 group u32 | 4 known u32 | 8 maybe index u64 | 16 maybe term u64 | 24 maybe vote u64
+//!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 quarantined
+//! 16 id u64 | 24 first segment u64 | 32 last segment u64 (0 if none is intact) | 40 offset u64 | 48 sequence u64
+//! 56 last checksum u32 | 60 group count u32 | 64 quarantined segment count u32 | 68 zero u32
+//! 72 numbers of the quarantined segments, u64 each; then for each group:
+//!    0 group u32 | 4 is exact u32 | 8 highest index u64 | 16 highest term u64 | 24 its vote u64
 //!   32 term u64 | 40 vote u64 | 48 base: index, term, time, next revision, u64 each
-//!   80 configuration's index u64 | 88 its length u32 | 92 length of the text u32 | 96 repaired u32 | 100 zero u32
-//!  104 text, padded to 8, then the configuration, padded to 8
+//!   80 configuration index u64 | 88 its length u32 | 92 description length u32 | 96 repaired u32 | 100 zero u32
+//!  104 description, padded to 8, then the configuration, padded to 8
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -24,43 +27,44 @@ const MAGIC: u32 = u32::from_le_bytes(*b"eDMG");
 const VERSION: u32 = 2;
 const HEAD_BYTES: usize = 72;
 const GROUP_BYTES: usize = 104;
-/// Of one text: more is cut off.
+/// A longer description is truncated.
 const TEXT_CHARS_MAX: usize = 1024;
 
-/// How far the log is put in order.
+/// Progress of the repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// What has to be set aside may still have its old name.
+    /// The segments to quarantine may still have their original names.
     Planned = 1,
-    /// Segments behind the cut are new ones.
+    /// Quarantine is complete. Any segment after the intact range was created after the repair.
     SetAside = 2,
 }
 
-/// Where the sound part of a log begins and ends.
+/// The prefix of the WAL that precedes the first corruption.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     pub first: u64,
-    /// 0: nothing is left.
+    /// Zero if no segment is intact.
     pub last: u64,
-    /// In segment `last`.
+    /// End of the last intact frame, in `last_segment`.
     pub offset: u64,
-    /// Of the frame that would have followed.
+    /// Sequence number of the first frame after the range.
     pub sequence: u64,
-    /// Commit checksum of the last sound frame.
+    /// Commit checksum of the last intact frame.
     pub previous: u32,
 }
 
-/// What is known of a group.
+/// The salvaged state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupNote {
     pub group: u32,
     pub damage: Damage,
-    /// Term and vote that the log must come back with at least.
+    /// Lower bound for the term and vote that recovery reports.
     pub term: u64,
     pub vote: u64,
-    /// Entries up to this were truncated; the log must not begin before it. Zeros: there is no such.
+    /// The last compacted entry. The recovered log must not start before it. All zeros if the log
+    /// was never compacted.
     pub base: Base,
-    /// For a log that is left without one.
+    /// Configuration and its index, used if the intact range has no configuration for the group.
     pub conf: Option<(u64, Vec<u8>)>,
     pub repaired: bool,
 }
@@ -68,10 +72,10 @@ pub struct GroupNote {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     pub stage: Stage,
-    /// In the names of what is set aside.
+    /// Identifies this repair in the names of quarantined files.
     pub id: u64,
     pub cut: Cut,
-    /// Segments behind the cut, and the one that it lies in.
+    /// Numbers of the last segment of the intact range and of all later segments.
     pub aside: Vec<u64>,
     pub groups: Vec<GroupNote>,
 }
@@ -80,13 +84,14 @@ pub fn note_path(dir: &Path) -> PathBuf {
     dir.join("damage")
 }
 
-/// Where a segment goes that is set aside: kept for people to look at, never read again.
+/// Returns the path of a quarantined segment. The file is kept for manual inspection; eraft never
+/// reads it again.
 pub fn aside_path(dir: &Path, segment: u64, id: u64) -> PathBuf {
     dir.join(format!("{segment:016x}-{id:016x}.damaged"))
 }
 
 impl Note {
-    /// The note beside the log in `dir`, if there is one.
+    /// Reads the repair state of the WAL in `dir`. Returns `None` if there is none.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, WalError> {
         let path = note_path(dir);
         let bytes = match sys::read_file(fs, &path) {
@@ -109,18 +114,18 @@ impl Note {
                 group: None,
                 first_index: 1,
                 last_index: None,
-                reason: "the note of an earlier damage does not verify",
+                reason: "the repair state of an earlier corruption is itself corrupted",
             }),
         }
     }
 
-    /// Replaces the note, durably.
+    /// Durably replaces the file.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), WalError> {
         let path = note_path(dir);
         sys::write_file_durably(fs, &path, &self.encode()).map_err(WalError::io("write", &path))
     }
 
-    /// Removes the note, durably.
+    /// Durably removes the file.
     pub fn remove(fs: &dyn FileSystem, dir: &Path) -> Result<(), WalError> {
         let path = note_path(dir);
         fs.remove(&path).map_err(WalError::io("remove", &path))?;

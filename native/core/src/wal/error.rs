@@ -1,17 +1,18 @@
-//! Everything that can go wrong in the log, as types: what, where, and what it means for the caller.
+//! Errors of the WAL.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::sys;
 
-/// Cloneable, since a failure is latched and told to everyone who asks.
+/// Implements `Clone` because a fatal error is stored and returned from every later call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// Bytes that were durable have changed or are gone. Nothing was written or removed. `group` is `None` if several
-    /// groups or an unknown one are concerned; `last_index` is `None` if the end of the loss cannot be told.
+    /// Durable bytes have changed or are missing. No file was modified or removed. `group` is
+    /// `None` if several groups are affected or the group is unknown. `last_index` is `None` if the
+    /// end of the lost range is unknown.
     #[error(
-        "the log is damaged: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
+        "the log is corrupted: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
         .file.display(), Until(.last_index)
     )]
     Damaged {
@@ -22,46 +23,46 @@ pub enum WalError {
         last_index: Option<u64>,
         reason: &'static str,
     },
-    /// Written by a newer eraft. Nothing was touched.
+    /// The file was written by a newer version of eraft. No file was modified.
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
     Version { file: PathBuf, found: u32 },
-    /// The operating system refused. From a writing operation of an open log this is latched.
+    /// A system call failed. While the WAL is open, a failed write is fatal unless
+    /// `resource_exhausted` is set.
     #[error("cannot {operation} {}: {message}", .file.display())]
     Io {
         operation: &'static str,
         file: PathBuf,
-        /// errno, where there is one
+        /// The errno, if there is one.
         code: Option<i32>,
         full: bool,
         not_found: bool,
         message: String,
     },
-    /// The thread that writes the log has panicked; latched.
-    #[error("the log's thread has failed: {message}")]
+    /// A WAL thread panicked. This error is fatal.
+    #[error("a WAL thread panicked: {message}")]
     Panicked { message: String },
-    /// The caller broke the contract of `submit`; nothing was queued.
-    #[error("a batch was refused: {reason} (group {group}, index {index})")]
+    /// The caller violated the contract of `submit`. Nothing was queued.
+    #[error("invalid WAL batch: {reason} (group {group}, index {index})")]
     Invalid {
         group: u32,
         index: u64,
         reason: &'static str,
     },
-    /// `WalOptions` that cannot work; nothing was touched.
-    #[error("wrong log option: {reason}")]
+    /// The `WalOptions` are invalid. No file was modified.
+    #[error("invalid WAL option: {reason}")]
     Options { reason: &'static str },
-    /// The log was closed.
     #[error("the log is closed")]
     Closed,
-    /// The entries were truncated: the first one that can be read is `first_index`.
-    #[error("entries of group {group} before index {first_index} are truncated")]
+    /// The requested entries were compacted. `first_index` is the first readable entry.
+    #[error("entries of group {group} before index {first_index} were compacted")]
     Compacted { group: u32, first_index: u64 },
-    /// No such entries: the last one is `last_index`.
-    #[error("group {group} ends at index {last_index}")]
+    /// The requested entries are beyond `last_index`, the end of the log.
+    #[error("the log of group {group} ends at index {last_index}")]
     OutOfRange { group: u32, last_index: u64 },
 }
 
 impl WalError {
-    /// Names the operation and the file of an I/O error.
+    /// Returns a function that adds the operation and the file name to an I/O error.
     pub(super) fn io(operation: &'static str, file: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io {
             operation,
@@ -73,7 +74,8 @@ impl WalError {
         }
     }
 
-    /// The same, where the error is final, whatever it says: nobody knows what a sync that failed has saved.
+    /// Like `io`, for a failed fsync. The error is always fatal, whatever its errno, because it is
+    /// unknown which bytes reached the disk.
     pub(super) fn sync(file: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io {
             operation: "sync",
@@ -85,7 +87,8 @@ impl WalError {
         }
     }
 
-    /// True if there is only a shortage, mostly of space: the same may be tried again.
+    /// Returns true if the operation failed from resource exhaustion, usually a full disk, and may
+    /// be retried.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Io { full: true, .. })
     }
@@ -97,7 +100,7 @@ impl std::fmt::Display for Until<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Some(last) => write!(f, "to {last}"),
-            None => f.write_str("on"),
+            None => f.write_str("onward"),
         }
     }
 }

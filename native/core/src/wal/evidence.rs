@@ -1,15 +1,19 @@
-//! What the bytes behind a damage still show: how far log and votes once were. Nothing of it becomes a part of the log.
+//! The salvage scan. It reads the bytes after a corruption to find the highest index, term and vote
+//! that each group once stored. Salvaged entries never become part of the log.
 //!
-//! SAFETY: `Damage::known` is claimed only if nothing that a group has promised can be missing from what is told.
-//! Claim:   if `known`, term and vote are those of the last hard state that was durable, and `maybe_index` is at least the
-//!          last index that was.
-//! Why:     every frame has a sequence. A frame that is missing between two that are there, or whose hard states cannot be
-//!          read, makes every group unknown; a hard state of a group in a later sound frame is its latest one again, since
-//!          terms never go back, and so does a record for its indexes. A frame whose payload alone is damaged has sound
-//!          items all the same: their checksum covers the records' checksums, not their bytes.
-//! Rests:   frames behind the last sound one were never acknowledged, or are counted as missing by the sequence of what
-//!          follows: another frame, or the next segment's header.
-//! Checked: tests/wal/repair.rs, every bit of a small log.
+//! SAFETY: `Damage::is_exact` is set only if the result covers every vote and entry that the group
+//! has acknowledged.
+//! Claim:   if `is_exact` is set, the term and vote are those of the last durable hard state, and
+//!          `highest_index` is at least the last durable index.
+//! Why:     every frame has a sequence number. A gap in these numbers, or a frame with unreadable
+//!          hard states, makes all groups inexact. A hard state in a later intact frame makes that
+//!          group's vote exact again, because terms never decrease. A later record does the same
+//!          for the group's last index. If only a record's payload is corrupted, the frame's items
+//!          can still be verified, because the commit checksum covers the records' checksums and
+//!          not their bytes.
+//! Assumes: a frame after the last intact one was either never acknowledged, or is detected as
+//!          missing by the sequence number of a later frame or of the next segment's header.
+//! Tested:  tests/wal/repair.rs flips every bit of a small log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +25,7 @@ use super::layout::{
 use super::types::HardState;
 use crate::record;
 
-/// What of a group was seen anywhere.
+/// The highest values found for one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub term: u64,
@@ -31,7 +35,7 @@ pub struct Seen {
     pub next_revision: u64,
 }
 
-/// Groups of which something is known for certain.
+/// A set of groups that can also represent "all groups".
 #[derive(Default)]
 struct Certain {
     all: bool,
@@ -49,7 +53,7 @@ impl Certain {
     }
 }
 
-/// The latest sound checkpoint.
+/// The contents of a checkpoint frame.
 #[derive(Default)]
 pub struct Latest {
     pub oldest: u64,
@@ -63,15 +67,15 @@ pub struct Evidence {
     pub confs: BTreeMap<u32, BTreeMap<u64, Vec<u8>>>,
     votes: Certain,
     indexes: Certain,
-    /// Of the frame that must follow.
+    /// Sequence number of the next expected frame.
     sequence: u64,
-    /// The last thing seen was the end of a segment that has a successor.
+    /// True if the last frame found was a seal, which means that another segment must follow.
     sealed: bool,
     salts: BTreeSet<u64>,
 }
 
 impl Evidence {
-    /// Behind a cut whose next frame would have `sequence`; everything before is known.
+    /// Starts a scan at frame `sequence`. All earlier frames are assumed to be intact.
     pub fn new(sequence: u64, salts: BTreeSet<u64>) -> Self {
         let all = || Certain {
             all: true,
@@ -89,7 +93,7 @@ impl Evidence {
         }
     }
 
-    /// Whether anything was seen behind a cut before this sequence.
+    /// Returns true if the scan found a seal, or any trace of frame `sequence` or a later frame.
     pub fn is_behind(&self, sequence: u64) -> bool {
         self.sealed || self.sequence > sequence
     }
@@ -98,7 +102,8 @@ impl Evidence {
         self.votes.has(group) && self.indexes.has(group)
     }
 
-    /// Segment `number` from `offset` on. Sound segments, and what of others is readable, in ascending order.
+    /// Scans segment `number` from `offset`, skipping unreadable bytes. Segments must be scanned in
+    /// ascending order.
     pub fn look(&mut self, number: u64, bytes: &[u8], offset: usize) {
         if let Ok(header) = SegmentHeader::decode(bytes)
             && header.segment == number
@@ -106,7 +111,8 @@ impl Evidence {
             self.expect(header.first_sequence);
         }
         self.sealed = false;
-        // Where the body of a damaged frame may go on: records there are of this life of the file.
+        // True while the position may be in the body of a corrupted frame. Records elsewhere may be
+        // left over from before the file was recycled, and are ignored.
         let mut inside = true;
         let mut place = offset;
         while place + 8 <= bytes.len() {
@@ -130,7 +136,8 @@ impl Evidence {
         }
     }
 
-    /// Nothing more is to be seen. `whole`: the last segment was as long as it should be, and is the last.
+    /// Ends the scan. `is_tail_complete` is true if the newest segment has a valid header and its
+    /// full length. If frames may be missing at the end of the WAL, all groups become inexact.
     pub fn close(&mut self, cut: u64, whole: bool) {
         if !whole || self.sealed || self.sequence == cut {
             self.votes.lose();
@@ -138,7 +145,8 @@ impl Evidence {
         }
     }
 
-    /// A frame or segment of this sequence exists: those before it did, too.
+    /// Records that frame `sequence` exists. If the scan missed earlier frames, all groups become
+    /// inexact.
     fn expect(&mut self, sequence: u64) {
         if sequence > self.sequence {
             self.votes.lose();
@@ -147,7 +155,7 @@ impl Evidence {
         }
     }
 
-    /// A frame whose header is sound. Returns how many bytes of it are done with.
+    /// Scans a frame that has a valid header. Returns the number of bytes to advance by.
     fn frame(&mut self, bytes: &[u8], header: &FrameHeader) -> usize {
         if header.kind == FrameKind::Seal {
             self.expect(header.sequence);
@@ -164,7 +172,7 @@ impl Evidence {
         if let Some(found) = verify_frame(bytes, header) {
             self.items(header, found.items);
             if header.kind == FrameKind::Moved {
-                return header.frame_bytes(); // it tells nothing new
+                return header.frame_bytes(); // copies of records contain no new information
             }
             for view in record::records_trusted(found.records).map_while(Result::ok) {
                 self.note_record(&view.header());
@@ -175,7 +183,7 @@ impl Evidence {
             Some(items) => self.items(header, items),
             None if header.items > 0 => {
                 self.votes.lose();
-                self.indexes.lose(); // a base, or a checkpoint
+                self.indexes.lose(); // the items may include a base or a checkpoint
             }
             None => {}
         }
@@ -185,7 +193,7 @@ impl Evidence {
         {
             self.indexes.lose();
         }
-        FRAME_HEADER_BYTES // what of its body is sound is looked for
+        FRAME_HEADER_BYTES // the caller searches the body for intact records
     }
 
     fn items(&mut self, header: &FrameHeader, bytes: &[u8]) {
@@ -240,9 +248,11 @@ impl Evidence {
         self.indexes.groups.insert(header.group);
     }
 
-    /// A record in the body of a damaged frame: it was there, whatever became of those around it.
+    /// Scans a possible record in the body of a corrupted frame. Returns its length, or `None` if
+    /// no record starts here.
     fn record(&mut self, bytes: &[u8]) -> Option<usize> {
-        // By its form alone it is a record: its payload is not looked into, where a client may have put what it liked.
+        // Skip the whole record even if its checksum is wrong. The payload is client data, which
+        // could imitate a record or a frame.
         let form = record::parse_trusted(bytes).ok()?;
         let Ok(view) = record::parse(bytes) else {
             return Some(form.bytes().len());
@@ -256,7 +266,7 @@ impl Evidence {
     }
 }
 
-/// The items of a frame that does not verify, if nothing but payload is damaged.
+/// Returns the items of a corrupted frame if the commit checksum proves that they are intact.
 fn proven_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]> {
     let bytes = bytes.get(..header.frame_bytes())?;
     let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);

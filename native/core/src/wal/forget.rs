@@ -1,12 +1,14 @@
-//! A group's log goes for ever: its replica was removed.
+//! Permanently removes a group's log after its replica was removed.
 //!
-//! SAFETY: nothing of a removed log ever comes back, and whatever begins under the same number is new.
-//! Claim:   once the ticket is durable, recovery finds the group as if there had never been one; or only what came later.
-//! Why:     the item that says so stands behind everything that was submitted before, and nothing is taken for the group between
-//!          its submission and its frame. Recovery forgets the group where it meets the item. That item stays as long as any
-//!          older frame, since segments go from the oldest on. Later checkpoints do not know the group, so it costs nothing.
-//! Rests:   only the one that writes takes groups away, between two of its frames.
-//! Checked: tests/wal/forget.rs: crashes at every operation, with groups that come back.
+//! SAFETY: a removed log never reappears, and a later group with the same id starts empty.
+//! Claim:   once the removal is durable, recovery finds only what was submitted for the group after
+//!          the removal.
+//! Why:     the `RemoveGroup` item is written after all earlier submissions, and no submission for
+//!          the group is accepted until the item is durable. Recovery drops the group when it reads
+//!          the item. Segments are deleted oldest first, so the item outlives every older frame.
+//!          Later checkpoints omit the group, so it takes no space.
+//! Assumes: only the writer removes groups from `State`, and only between two frames.
+//! Tested:  tests/wal/forget.rs crashes at every operation, and re-creates removed groups.
 
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ use super::damage::Note;
 use super::shared::Shared;
 use super::state::{Queued, State};
 
-/// Queues it. Returns the ticket; that of the last batch if there is no such group.
+/// Queues the removal and returns its WAL sequence number. Returns the last assigned number if the
+/// group does not exist.
 pub fn accept(state: &mut State, number: u32) -> u64 {
     let Some(group) = state.groups.get_mut(&number) else {
         return state.ticket;
@@ -37,7 +40,7 @@ pub fn accept(state: &mut State, number: u32) -> u64 {
     state.ticket
 }
 
-/// Refuses what is submitted for a group that is going.
+/// Returns an error if any of `groups` is being removed.
 pub fn check(state: &State, mut groups: impl Iterator<Item = u32>) -> Result<(), WalError> {
     let is_going = |group: &u32| state.groups.get(group).is_some_and(|group| group.is_going);
     match groups.find(is_going) {
@@ -45,12 +48,12 @@ pub fn check(state: &State, mut groups: impl Iterator<Item = u32>) -> Result<(),
         Some(group) => Err(WalError::Invalid {
             group,
             index: 0,
-            reason: "its group is being removed",
+            reason: "the group is being removed",
         }),
     }
 }
 
-/// The item is durable.
+/// Drops the group from memory. Called once the `RemoveGroup` item is durable.
 pub fn publish(state: &mut State, number: u32) {
     if let Some(group) = state.groups.remove(&number) {
         state.conf_items_bytes -= group.conf_item_bytes;
@@ -60,7 +63,7 @@ pub fn publish(state: &mut State, number: u32) {
     }
 }
 
-/// A damage that was noted has nothing to tell of the group any more. Durable on return. Blocks.
+/// Removes the group from the repair state. Blocks until the change is durable.
 pub fn forget_damage(shared: &Shared, number: u32) -> Result<(), WalError> {
     let mut held = shared.note.lock();
     let Some(note) = held.as_ref() else {

@@ -1,13 +1,15 @@
-//! Gathers what waits in the queue into one frame, and publishes it once it is durable.
+//! Builds the next frame from queued submissions, and updates the in-memory state once the frame is
+//! durable.
 //!
-//! SAFETY: term and vote overtake records that wait in the queue, commit does not.
-//! Claim:   no recovered state asserts more than the submitter meant at some moment.
-//! Why:     a vote in a later term, early, only makes this replica refuse more. A commit index, early, could cover an
-//!          old entry that a queued record was about to replace, and recovery would take that one for committed. So
-//!          the early hard state carries the commit index of what is written, and each commit goes with the last
-//!          record of its batch.
-//! Rests:   terms never go back and a term's vote never changes (`submit` refuses both).
-//! Checked: tests/wal/votes.rs (early_vote_carries_the_old_commit).
+//! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
+//! Claim:   the recovered state never promises more than the submitter intended at some point.
+//! Why:     writing a later term or vote early only makes this replica reject more requests. A
+//!          commit index written early could cover an old entry that a queued record is about to
+//!          replace, and recovery would treat the old entry as committed. So an early hard state
+//!          carries the commit index that is already durable, and each new commit index is written
+//!          with the last record of its batch.
+//! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects both.
+//! Tested:  tests/wal/votes.rs (early_vote_carries_the_old_commit).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,37 +21,38 @@ use super::state::{Queued, QueuedBase, QueuedRecord, State};
 use super::types::HardState;
 use crate::record;
 
-/// A frame's content, borrowed from the queue by reference counts.
+/// The contents of one frame. The record bytes are shared with the queue, not copied.
 #[derive(Default)]
 pub struct Frame {
     pub items: Vec<u8>,
     pub parts: Vec<(Arc<Vec<u8>>, Range<usize>)>,
-    /// Items and records.
+    /// Total size of the items and records.
     pub body_bytes: usize,
-    /// Of the records, if they are of one group: (group, first index, last index).
+    /// (group, first index, last index) of the records. `None` unless they all belong to one group.
     pub range: Option<(u32, u64, u64)>,
     several_groups: bool,
     hard_states: Vec<(u32, HardState)>,
     confs: Vec<(u32, u64, Arc<[u8]>)>,
     bases: Vec<QueuedBase>,
     gone: Vec<u32>,
-    /// Whole submissions at the front of the queue.
+    /// Number of submissions at the front of the queue that this frame completes.
     complete: usize,
-    /// Records of the submission behind those.
+    /// Number of records included from the submission after the completed ones.
     partial: usize,
     votes_ticket: u64,
 }
 
 pub enum Gathered {
-    /// Nothing waits.
+    /// The queue is empty.
     Idle,
-    /// Something waits, but not even its first part fits.
+    /// The queue is not empty, but its first record or item does not fit.
     NoRoom,
     Frame(Box<Frame>),
 }
 
-/// The next frame, in at most `room` bytes; with no record in the last `kept` of them, and no further record beyond `bytes_max`.
-/// Changes nothing.
+/// Builds the next frame, of at most `available_bytes`, without modifying `state`. The last
+/// `reserved_bytes` of that space may hold items but no records. Only the first record may make the
+/// body exceed `bytes_max`.
 pub fn gather(state: &State, room: usize, kept: usize, bytes_max: usize) -> Gathered {
     if state.queue.is_empty() && state.urgent.is_empty() {
         return Gathered::Idle;
@@ -70,7 +73,8 @@ pub fn gather(state: &State, room: usize, kept: usize, bytes_max: usize) -> Gath
         frame.set_hard_state(state, group, commit);
     }
     for queued in &state.queue {
-        // Recovery meets the items of a frame before its records.
+        // Recovery applies a frame's items before its records, so a base or a removal must not
+        // share a frame with records that were submitted earlier.
         let begins_anew = queued.base.is_some() || queued.gone.is_some();
         if begins_anew && !frame.parts.is_empty() {
             break;
@@ -95,7 +99,7 @@ pub fn gather(state: &State, room: usize, kept: usize, bytes_max: usize) -> Gath
 }
 
 impl Frame {
-    /// Adds records from the front of `queued`; returns how many.
+    /// Adds as many unwritten records of `queued` as fit. Returns their number.
     fn take_records(&mut self, queued: &Queued, body_max: usize, bytes_max: usize) -> usize {
         let waiting = &queued.records[queued.done..];
         let mut count = 0;
@@ -121,9 +125,11 @@ impl Frame {
         count
     }
 
-    /// Adds what goes with the last record of `queued`; false if there is no room.
+    /// Adds the items that are written with the last record of `queued`. Returns false if they do
+    /// not fit.
     fn take_items(&mut self, state: &State, queued: &Queued, body_max: usize) -> bool {
-        let states = queued.commits.len() * HARD_STATE_BYTES; // at most: some may be in the frame already
+        // An upper bound: the frame may already contain some of these hard states.
+        let states = queued.commits.len() * HARD_STATE_BYTES;
         let confs: usize = queued
             .confs
             .iter()
@@ -143,7 +149,8 @@ impl Frame {
         true
     }
 
-    /// Term and vote are the latest submitted ones, whichever submission brings the commit index.
+    /// Sets the group's hard state in this frame, from `commit` and the most recently submitted
+    /// term and vote.
     fn set_hard_state(&mut self, state: &State, group: u32, commit: u64) {
         let HardState { term, vote, .. } = state.groups[&group].submitted;
         let hard_state = HardState { term, vote, commit };
@@ -194,13 +201,14 @@ impl Frame {
     }
 }
 
-/// The frame is durable; its records begin at byte `offset` of `segment`. Takes it off the queue.
+/// Removes a durable frame's contents from the queue and records their locations. The frame's
+/// records start at byte `offset` of `segment`.
 pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for _ in 0..frame.complete {
         let queued = state
             .queue
             .pop_front()
-            .expect("what was gathered is queued");
+            .expect("the frame's submissions must still be queued");
         if let Some(base) = &queued.base {
             publish_base(state, base);
         }
@@ -218,7 +226,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
         let mut queued = state
             .queue
             .pop_front()
-            .expect("what was gathered is queued");
+            .expect("the frame's submissions must still be queued");
         let range = queued.done..queued.done + frame.partial;
         publish_records(state, &queued, range.clone(), segment, &mut offset);
         queued.done = range.end;
@@ -228,26 +236,26 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
         let group = state
             .groups
             .get_mut(&group)
-            .expect("hard states have a group");
+            .expect("the group of a hard state must exist");
         group.written.hard_state = hard_state;
     }
     for (group, index, conf) in frame.confs {
         let group = state
             .groups
             .get_mut(&group)
-            .expect("configurations have a group");
+            .expect("the group of a configuration must exist");
         group.written.conf = Some((index, conf));
     }
     for QueuedBase { group, base, .. } in frame.bases {
-        let group = state.groups.get_mut(&group).expect("bases have a group");
+        let group = state.groups.get_mut(&group).expect("the group of a base must exist");
         let commit = &mut group.written.hard_state.commit;
         *commit = base.index.max(*commit);
     }
     for group in frame.gone {
         forget::publish(state, group);
     }
-    // Those submitted since have put their groups back among the urgent ones, unless they were there already: keep a
-    // group whose term or vote has moved on.
+    // A group stays in the list if its term or vote changed again while the frame was being
+    // written.
     let State { urgent, groups, .. } = state;
     urgent.retain(|group| {
         let group = &groups[group];
@@ -258,10 +266,10 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
 }
 
 fn publish_base(state: &mut State, QueuedBase { group, base, keeps }: &QueuedBase) {
-    let known = state.groups.get_mut(group).expect("bases have a group");
+    let known = state.groups.get_mut(group).expect("the group of a base must exist");
     known.publish_base(base, *keeps);
     if !keeps {
-        // Nobody reads the entries before it any more, however high their indexes are.
+        // All earlier entries of the group are obsolete, including those above the base's index.
         for segment in state.segments.values_mut() {
             segment.contents.last.remove(group);
         }
@@ -278,7 +286,7 @@ fn publish_records(
     let entry = state
         .segments
         .get_mut(&segment)
-        .expect("frames go into a known segment");
+        .expect("the active segment must be registered");
     for position in range {
         let record = &queued.records[position];
         entry
@@ -287,13 +295,13 @@ fn publish_records(
         let group = state
             .groups
             .get_mut(&record.group)
-            .expect("records have a group");
+            .expect("the group of a record must exist");
         let serial = queued.first_serial + position as u64;
         group.locate(record.index, serial, segment as u32, *offset);
         *offset += record.length;
         let bytes = &queued.bytes[record.offset as usize..];
         let header = record::parse_trusted(bytes)
-            .expect("checked by submit")
+            .expect("submit has validated the record")
             .header();
         group.written.last_index = header.index;
         group.written.last_term = header.term;

@@ -1,4 +1,4 @@
-//! Where the frames of a closed log lie, for tools and tests. Changes nothing.
+//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::scan::Scan;
 use super::shared::{segment_numbers, segment_path};
 use crate::sys::{self, FileSystem};
 
-/// A frame of a log, and where it lies.
+/// A frame's header and its position on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FramePlace {
     pub file: PathBuf,
@@ -18,8 +18,8 @@ pub struct FramePlace {
     pub header: FrameHeader,
 }
 
-/// The frames that recovery reads, that verify, and of which another frame or segment says that they were durable, in
-/// order. Ends at the first that does not verify.
+/// Returns, in order, the valid frames that recovery reads and that a later frame or segment proves
+/// to have been durable. Stops at the first invalid frame.
 pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FramePlace>, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let mut places: Vec<FramePlace> = Vec::new();
@@ -31,7 +31,7 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FramePlace>
         let Ok(header) = SegmentHeader::decode(&bytes) else {
             break;
         };
-        // Behind the end of a segment may stand what the next one has replaced.
+        // The previous segment may end with frames that this segment supersedes.
         places.retain(|place| place.header.sequence < header.first_sequence);
         if end.is_some_and(|end| end < header.first_sequence) {
             break;
@@ -54,7 +54,7 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FramePlace>
         }
         end = Some(scan.sequence);
     }
-    places.pop(); // nothing says of the last one that it was durable
+    places.pop(); // no later frame proves that the last one was durable
     places.retain(|place| place.header.segment >= oldest);
     Ok(places)
 }

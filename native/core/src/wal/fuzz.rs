@@ -1,6 +1,6 @@
-//! Fuzzers of the log's files.
+//! Fuzzers for the WAL's file formats.
 //!
-//! Reaches: damage.rs layout.rs FrameHeader::decode GroupNote::decode Item::decode
+//! Reaches: repair_state.rs layout.rs FrameHeader::decode GroupRepairState::decode Item::decode
 
 use std::path::Path;
 
@@ -73,7 +73,7 @@ fn segment(bytes: &mut [u8]) -> bool {
     !groups.is_empty()
 }
 
-/// What is damaged is cut, and then opens again.
+/// Checks that a WAL that was opened with repair can then be opened without it.
 fn open_and_repair(bytes: &mut [u8]) -> bool {
     repair_segment(bytes);
     let (fs, dir) = (MemoryFileSystem::new(), Path::new("/log"));
@@ -92,7 +92,7 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-/// All checksums, and the chain that they make.
+/// Recomputes all checksums of a segment, including the chain of commit checksums.
 fn repair_segment(mut bytes: &mut [u8]) -> Option<()> {
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
     repair_first(header);
@@ -114,7 +114,7 @@ fn encoded(all: &[Item<'_>]) -> Vec<u8> {
     bytes
 }
 
-/// The first two make a checkpoint.
+/// Returns one item of each kind. The first two form a checkpoint.
 fn sample_items() -> [Item<'static>; 6] {
     let group = 1;
     [

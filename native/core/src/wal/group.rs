@@ -1,35 +1,38 @@
-//! One group in memory: where each record lies, its term, and the records that are still in memory.
+//! The in-memory index of one group's log: the location and term of each entry, and the most recent
+//! records (the *tail*).
 //!
-//! Two views of the same group live here. *Submitted*: everything that was accepted; readers and replication see it.
-//! *Written*: what is durable; only this goes into a checkpoint.
+//! A group has two states. The *submitted* state includes everything that was accepted; reads and
+//! replication use it. The *persisted* state includes only durable changes; checkpoints are built
+//! from it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::types::{Base, Chunk, Damage, HardState};
 
-/// Where a record lies. 12 bytes: a million retained entries cost 12 MB.
+/// The position of a record on disk. It takes 12 bytes, so a million retained entries cost 12 MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// 0: not yet durable; then `offset` holds the low bits of the record's serial number.
+    /// Zero if the record is not durable yet. `offset` then holds the low bits of the record's
+    /// serial number.
     pub segment: u32,
     pub offset: u32,
     pub length: u32,
 }
 
-/// A record in memory.
+/// A record that is cached in memory.
 struct TailEntry {
     bytes: Arc<Vec<u8>>,
     offset: u32,
     serial: u64,
 }
 
-/// The durable facts of a group.
+/// The part of a group's state that is on disk.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
     pub hard_state: HardState,
     pub conf: Option<(u64, Arc<[u8]>)>,
-    /// (index, term) behind which the log begins.
+    /// (index, term) of the last compacted entry.
     pub compacted: (u64, u64),
     pub last_index: u64,
     pub last_term: u64,
@@ -38,8 +41,8 @@ pub struct Written {
 }
 
 impl Written {
-    /// The log begins behind `base`; what the log held behind that entry stays if it `keeps`. Where that is nothing, the base
-    /// tells of the last entry.
+    /// Makes the log start after `base`. Later entries remain if `keeps_entries` is set. If no
+    /// entry remains, the base becomes the last entry.
     pub fn begin_behind(&mut self, base: &Base, keeps: bool) {
         self.compacted = (base.index, base.term);
         if !keeps || self.last_index == base.index {
@@ -49,38 +52,42 @@ impl Written {
     }
 }
 
-/// Entries that were written again, by index: their terms, and where they lie.
+/// The term and location of rewritten entries, by index.
 pub type Moved = BTreeMap<u64, (u64, Location)>;
 
 #[derive(Default)]
 pub struct Group {
-    /// Of what is submitted; `written.compacted` is behind it while a base is on its way.
+    /// Part of the submitted state. `persisted.compacted` lags it until a queued base is durable.
     pub compacted_index: u64,
     pub compacted_term: u64,
-    /// Of compacted_index + 1 and following.
+    /// Locations of the entries, starting at `compacted_index + 1`.
     pub(super) entries: VecDeque<Location>,
-    /// (first index, term) of runs, of compacted_index + 1 and following.
+    /// (first index, term) of each run of entries with the same term, starting at `compacted_index
+    /// + 1`.
     pub(super) terms: VecDeque<(u64, u64)>,
-    /// Of the last `tail.len()` entries; serial numbers ascend.
+    /// The records of the last `tail.len()` entries, in ascending order of serial number.
     tail: VecDeque<TailEntry>,
     /// The latest accepted hard state.
     pub submitted: HardState,
-    /// Nobody needs entries up to here; their segments may go.
+    /// The caller no longer needs the entries up to this index, so their segments may be deleted.
     pub wanted: u64,
     pub written: Written,
-    /// Bases on their way to the disk.
+    /// Number of bases that are queued but not yet durable.
     pub pending_bases: u32,
-    /// Index of the last base in this life: a commit index that is submitted with less is raised to it.
+    /// Index of the last base since the WAL was opened. A lower submitted commit index is raised to
+    /// this value.
     pub base_index: u64,
-    /// It is to be forgotten: nothing more is taken for it.
+    /// True while the group's removal is queued. Submissions for the group are rejected.
     pub is_going: bool,
-    /// Ticket of the last submission that has replaced entries.
+    /// WAL sequence number of the last submission that overwrote entries.
     pub replacing: u64,
     /// See `GroupState::damage`.
     pub damage: Option<Damage>,
-    /// What records of configurations say, with their indexes, behind `written.conf`: as found when the log was opened.
+    /// (index, payload) of the configuration entries after `persisted.conf`, as found when the WAL
+    /// was opened.
     pub conf_records: Vec<(u64, Vec<u8>)>,
-    /// Largest size of a conf item so far: bounds the next checkpoint.
+    /// Size of the group's largest configuration item so far. Used to bound the size of the next
+    /// checkpoint.
     pub conf_item_bytes: usize,
 }
 
@@ -97,7 +104,7 @@ impl Group {
         self.last_index() + 1 - self.tail.len() as u64
     }
 
-    /// The term of an entry, or of the last compacted one.
+    /// Returns the term of a retained entry or of the last compacted entry.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.compacted_index {
             return Some(self.compacted_term);
@@ -109,19 +116,20 @@ impl Group {
         Some(self.terms[run - 1].1)
     }
 
-    /// The location of a retained entry.
+    /// Returns the location of a retained entry.
     pub fn location(&self, index: u64) -> Option<Location> {
         let position = index.checked_sub(self.first_index())?;
         self.entries.get(position as usize).copied()
     }
 
-    /// Notes that nobody needs the entries up to `index`. What is not durable is needed in any case.
+    /// Marks the entries up to `index` as no longer needed. Entries that are not durable yet are
+    /// never released.
     pub fn unwant(&mut self, index: u64) {
         let durable = self.entries.partition_point(|entry| entry.segment != 0) as u64;
         self.wanted = self.wanted.max(index.min(self.compacted_index + durable));
     }
 
-    /// Drops `index` and everything above it. `index` lies above the compacted one.
+    /// Drops the entry at `index` and all later ones. `index` must be above `compacted_index`.
     fn supersede(&mut self, index: u64) {
         let dropped = (self.last_index() + 1 - index) as usize;
         self.tail.truncate(self.tail.len().saturating_sub(dropped));
@@ -131,11 +139,12 @@ impl Group {
         }
     }
 
-    /// Appends an entry, in place of those from `index` on. At most one above the last.
+    /// Appends an entry, replacing any existing entries from `index` onward. `index` must not
+    /// exceed `last_index() + 1`.
     pub fn push(&mut self, index: u64, term: u64, location: Location) {
         assert!(
             index > self.compacted_index && index <= self.last_index() + 1,
-            "a gap in the log"
+            "the entry's index must be after the compacted index and must not leave a gap"
         );
         if index <= self.last_index() {
             self.supersede(index);
@@ -146,7 +155,7 @@ impl Group {
         }
     }
 
-    /// `push` of a record that is not durable yet: it stays in memory.
+    /// Like `push`, for a record that is not durable yet. The record is also added to the tail.
     pub fn push_pending(
         &mut self,
         (index, term): (u64, u64),
@@ -170,7 +179,8 @@ impl Group {
         });
     }
 
-    /// Notes where a pending record became durable. Does nothing if it was superseded meanwhile.
+    /// Sets the location of a record that has become durable. Does nothing if the entry has since
+    /// been overwritten.
     pub fn locate(&mut self, index: u64, serial: u64, segment: u32, offset: u32) {
         let Some(position) = index.checked_sub(self.first_index()) else {
             return;
@@ -187,12 +197,13 @@ impl Group {
         }
     }
 
-    /// Whether `entries` lacks some that still count on the disk, where all up to ticket `durable` is.
+    /// Returns true if an overwrite or a base is queued but not durable. Recovery would then still
+    /// need entries that are no longer in `entries`.
     pub fn is_replacing(&self, durable: u64) -> bool {
         self.pending_bases > 0 || self.replacing > durable
     }
 
-    /// Where the entries lie that somebody needs and that are durable, from `index` on.
+    /// Returns the index and location of each durable entry that has not been released.
     fn needed(&self) -> impl Iterator<Item = (u64, Location)> {
         let unwanted = self.wanted.saturating_sub(self.compacted_index);
         let entries = self.entries.iter().skip(unwanted as usize).copied();
@@ -207,13 +218,13 @@ impl Group {
             .sum()
     }
 
-    /// Those of them in a segment.
+    /// Returns the live entries that are stored in `segment`.
     pub fn needed_in(&self, segment: u32) -> impl Iterator<Item = (u64, Location)> {
         self.needed()
             .filter(move |(_, entry)| entry.segment == segment)
     }
 
-    /// Notes that an entry has moved, unless it was replaced meanwhile.
+    /// Updates the location of a rewritten entry, unless the entry has since been overwritten.
     pub fn relocate(&mut self, index: u64, from: Location, to: Location) {
         let position = index.checked_sub(self.first_index());
         let entry = position.and_then(|position| self.entries.get_mut(position as usize));
@@ -222,7 +233,8 @@ impl Group {
         }
     }
 
-    /// Puts entries in front of those that are there, from behind (index, term) on. False: some are missing.
+    /// Extends the log backward with `entries`, so that it starts after (`index`, `term`). Returns
+    /// false if `entries` does not cover the whole gap.
     pub fn prepend(&mut self, index: u64, term: u64, entries: &Moved) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
         if entries.range(missing.clone()).count() as u64 != end - index {
@@ -243,12 +255,12 @@ impl Group {
         true
     }
 
-    /// Forgets entries up to `index`; at most the last one.
+    /// Discards the entries up to `index`, which must not exceed the last index.
     pub fn compact(&mut self, index: u64) {
         if index <= self.compacted_index {
             return;
         }
-        self.compacted_term = self.term_at(index).expect("only what exists is compacted");
+        self.compacted_term = self.term_at(index).expect("the compacted entry must exist");
         let dropped = (index - self.compacted_index) as usize;
         let beyond_tail = self.entries.len() - self.tail.len();
         self.tail.drain(..dropped.saturating_sub(beyond_tail));
@@ -267,7 +279,7 @@ impl Group {
         }
     }
 
-    /// A base was accepted.
+    /// Applies a newly queued base to the submitted state.
     pub fn begin_behind(&mut self, base: &Base, keeps: bool) {
         match keeps {
             true => self.compact(base.index),
@@ -278,23 +290,24 @@ impl Group {
         self.submitted.commit = self.submitted.commit.max(base.index);
     }
 
-    /// A base has become durable.
+    /// Applies a base to the persisted state once it is durable.
     pub fn publish_base(&mut self, base: &Base, keeps: bool) {
         self.pending_bases -= 1;
         self.written.begin_behind(base, keeps);
         self.wanted = self.wanted.max(base.index);
     }
 
-    /// (index, term) behind which the log begins when entries up to `gone` go, if any do.
+    /// Returns the (index, term) of the last compacted entry after the entries up to
+    /// `discarded_index`, if any, are discarded.
     pub fn compaction(&self, gone: Option<u64>) -> (u64, u64) {
         let index = gone.filter(|gone| *gone > self.written.compacted.0);
         let entry = index.map(|index| (index, self.term_at(index)));
         entry.map_or(self.written.compacted, |(index, term)| {
-            (index, term.expect("only what exists is compacted"))
+            (index, term.expect("the compacted entry must exist"))
         })
     }
 
-    /// The log starts behind `index`, whatever was before.
+    /// Discards all entries and makes the log start after (`index`, `term`).
     pub fn rebase(&mut self, index: u64, term: u64) {
         self.entries.clear();
         self.terms.clear();
@@ -302,7 +315,7 @@ impl Group {
         (self.compacted_index, self.compacted_term) = (index, term);
     }
 
-    /// Drops from memory the records up to serial number `serial`.
+    /// Evicts the records up to serial number `serial` from the tail.
     pub fn evict(&mut self, serial: u64) {
         while self
             .tail
@@ -316,8 +329,9 @@ impl Group {
         }
     }
 
-    /// Records `from` to `to` from memory, up to `bytes_max` and at least one; and the index of the last. `None` if the
-    /// first is not there.
+    /// Returns records `from..=to` from the tail, and the index of the last one returned. Returns
+    /// at least one record, and further ones up to `bytes_max`. Returns `None` if `from` is not in
+    /// the tail.
     pub fn chunks(&self, from: u64, to: u64, bytes_max: usize) -> Option<(Vec<Chunk>, u64)> {
         if from < self.tail_first() || from > self.last_index().min(to) {
             return None;
@@ -329,7 +343,7 @@ impl Group {
         for entry in self.tail.iter().skip(skipped) {
             let length = self
                 .location(index)
-                .expect("a record in memory has an entry")
+                .expect("a record in the tail must have a location")
                 .length as usize;
             if index > to || (index > from && bytes + length > bytes_max) {
                 break;

@@ -1,4 +1,4 @@
-//! What a closed log holds, told without changing it.
+//! Reports the contents of a closed WAL without modifying it.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -11,16 +11,17 @@ use super::shared::segment_numbers;
 use super::types::GroupState;
 use crate::sys::{File, FileSystem, Lock, Open};
 
-/// A log as opening it would find it.
+/// The state that opening the WAL would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
     pub segments: usize,
-    /// Of the segments.
+    /// Total size of the segments.
     pub bytes: u64,
     pub groups: Vec<GroupState>,
 }
 
-/// Reads every retained byte, as opening does, and concludes the same. Errors: `Damaged`, `Version`, `Io`.
+/// Runs recovery in read-only mode. Like `Wal::open`, it reads every retained byte. Errors:
+/// `Corrupted`, `UnsupportedFormat`, `Io`.
 pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogFacts, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let numbers = segment_numbers(&names);
@@ -45,7 +46,8 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogFacts, WalError
     })
 }
 
-/// Recovery writes one thing, the last frame, as it stands: here that is taken for done. Everything else is refused.
+/// A wrapper that rejects all modifications. Recovery overwrites the last frame with identical
+/// bytes, so such a write is skipped and reported as successful.
 struct ReadOnly<'a>(&'a dyn FileSystem);
 
 struct ReadOnlyFile(Arc<dyn File>);
@@ -107,7 +109,7 @@ impl File for ReadOnlyFile {
             there.resize(part.len(), 0);
             crate::sys::read_exact_at(&*self.0, at, &mut there)?;
             if there != **part {
-                return refused(); // not what stands there already
+                return refused(); // the write would change the file
             }
             at += part.len() as u64;
         }

@@ -1,16 +1,19 @@
-//! What stands in a frame before its records: hard states, configurations, and the state of groups in a checkpoint.
+//! Items: the metadata that precedes the records in a frame, such as hard states, configurations
+//! and checkpointed groups.
 //!
 //! ```text
-//! every item    0 kind u8 | 1 zero | 4 group u32 | …
-//! hard state 1  8 term | 16 commit | 24 vote                                                            32 bytes
-//! conf 2        8 index | 16 length u32 | 20 zero | 24 ConfState … | zero padding to 8
-//! group 3       8 term | 16 commit | 24 vote | 32 compacted index | 40 compacted term |
-//!               48 last index | 56 last term | 64 last time | 72 next revision                          80 bytes
-//! oldest 4      8 segment: the oldest one that is still needed; older files are leftovers               16 bytes
-//! base 5        8 index | 16 term | 24 time | 32 next revision | 40 keeps u32 | 44 zero                 48 bytes
-//! gone 6        8 zero                                                                                 16 bytes
+//! every item        0 kind u8 | 1 zero | 4 group u32 | …
+//! 1 hard state      8 term | 16 commit | 24 vote                                          32 bytes
+//! 2 configuration   8 index | 16 length u32 | 20 zero | 24 ConfState … | zero padding to 8
+//! 3 group           8 term | 16 commit | 24 vote | 32 compacted index | 40 compacted term |
+//!                   48 last index | 56 last term | 64 last time | 72 next revision        80 bytes
+//! 4 oldest segment  8 number of the oldest needed segment; older files are obsolete       16 bytes
+//! 5 base            8 index | 16 term | 24 time | 32 next revision |
+//!                   40 keeps entries u32 | 44 zero                                        48 bytes
+//! 6 remove group    8 zero                                                                16 bytes
 //! ```
-//! The body's checksum was verified before an item is decoded, so a malformed item is a newer writer's or a defect.
+//! The frame's checksum is verified before its items are decoded, so a malformed item indicates a
+//! newer format or a bug.
 
 use super::layout::{COUNT_MAX, get_u32, get_u64, put_u32, put_u64};
 use super::types::{Base, HardState};
@@ -28,12 +31,12 @@ pub const OLDEST_BYTES: usize = 16;
 pub const BASE_BYTES: usize = 48;
 pub const GONE_BYTES: usize = 16;
 
-/// The size of a conf item.
+/// Returns the encoded size of a configuration item with a payload of `length` bytes.
 pub const fn conf_bytes(length: usize) -> usize {
     (24 + length).next_multiple_of(8)
 }
 
-/// A group in a checkpoint.
+/// The state of one group in a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupItem {
     pub hard_state: HardState,
@@ -63,13 +66,14 @@ pub enum Item<'a> {
     Oldest {
         segment: u64,
     },
-    /// The group's log begins behind `base`; `keeps`: what it held behind that entry stays.
+    /// Makes the group's log start after `base`. Later entries remain only if `keeps_entries` is
+    /// set.
     Base {
         group: u32,
         base: Base,
         keeps: bool,
     },
-    /// All that the log has of the group counts no more.
+    /// Discards everything that the WAL has stored for the group so far.
     Gone {
         group: u32,
     },
@@ -118,7 +122,7 @@ impl Item<'_> {
         }
     }
 
-    /// The item at the front of `bytes`, and its length.
+    /// Decodes the item at the start of `bytes`. Returns the item and its length.
     fn decode(bytes: &[u8]) -> Option<(Item<'_>, usize)> {
         let head = bytes.get(..16)?;
         let group = get_u32(head, 4);
@@ -183,7 +187,7 @@ impl Item<'_> {
     }
 }
 
-/// The items in `bytes`; `None` in place of one that is malformed, then the end.
+/// Iterates over the items in `bytes`. Yields `None` for a malformed item, and then stops.
 pub fn items(mut bytes: &[u8]) -> impl Iterator<Item = Option<Item<'_>>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {

@@ -1,21 +1,22 @@
-//! The bytes of segments and frames. `docs/log-format.md` says the same for people; a test compares the numbers.
+//! The binary layout of segments and frames. `docs/log-format.md` documents it, and a test checks
+//! that the sizes agree.
 //!
-//! All integers are little-endian; everything starts and ends at multiples of 8 bytes.
+//! All integers are little-endian. Every structure starts and ends at a multiple of 8 bytes.
 
 use crate::record;
 
-/// In every segment header and frame. Any change to what stands in a segment raises it, so that an older eraft refuses
-/// the newest segment instead of taking what it does not know for a torn tail.
+/// Stored in every segment header and frame header. Increment it for any format change, so that an
+/// older eraft rejects the newest segment instead of mistaking unknown data for a torn tail.
 pub const FORMAT_VERSION: u32 = 4;
-/// The oldest format that is read: all that stands in it has the same meaning now.
+/// The oldest readable format. Later formats only add to it.
 const FORMAT_VERSION_OLDEST: u32 = 1;
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 pub const FRAME_HEADER_BYTES: usize = 80;
 pub const FRAME_TRAILER_BYTES: usize = 8;
-/// What a frame costs beside its body.
+/// Size of a frame without its body.
 pub const FRAME_OVERHEAD_BYTES: usize = FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
 
-/// No sequence or index gets beyond it, so counting on from one never overflows.
+/// Upper bound for decoded sequence numbers and indexes, so that incrementing them cannot overflow.
 pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
 
 const SEGMENT_MAGIC: u32 = u32::from_le_bytes(*b"eSEG");
@@ -25,12 +26,16 @@ pub(super) const END_MAGIC: u32 = u32::from_le_bytes(*b"eEND");
 const _: () =
     assert!(SEGMENT_HEADER_BYTES.is_multiple_of(8) && FRAME_OVERHEAD_BYTES.is_multiple_of(8));
 
+/// The first bytes of a segment file.
+///
 /// ```text
 /// 0        4       8         12     16        24     32              40               48         52     56     64
 /// | crc32c | magic | version | zero | segment | salt | segment bytes | first sequence | previous | zero | zero |
 /// ```
-/// `crc32c` covers bytes 4 to 64. `segment`: this file's number, also its name. `first sequence`: of the frame behind
-/// this header, always a checkpoint. `previous`: the commit checksum of the frame before that one, in the segment before.
+/// - `crc32c` covers bytes 4 to 64.
+/// - `segment` is the segment's number, which is also its file name.
+/// - `first sequence` is the sequence number of the first frame, which is always a checkpoint.
+/// - `previous` is the commit checksum of the last frame of the previous segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     pub segment: u64,
@@ -40,7 +45,7 @@ pub struct SegmentHeader {
     pub previous: u32,
 }
 
-/// Why bytes are not a segment header.
+/// The reason why a segment header cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentFault {
     Damaged,
@@ -82,32 +87,39 @@ impl SegmentHeader {
     }
 }
 
-/// What a frame is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Hard states, configurations, records.
+    /// Hard states, configurations and records.
     Batch = 1,
     /// The state of every group, and the oldest segment that is still needed.
     Checkpoint = 2,
-    /// Nothing: it covers the frame before it, when no other follows soon.
+    /// An empty frame, written when the WAL is idle. Its presence proves that the previous frame
+    /// was durable.
     Mark = 3,
-    /// The next segment exists. Has the sequence of that segment's checkpoint.
+    /// Ends a segment and proves that the next segment exists. It has the same sequence number as
+    /// that segment's first checkpoint.
     Seal = 4,
-    /// Records of older segments once more, so that those can go. They replace nothing.
+    /// Copies of live records from older segments, so that those segments can be deleted. The
+    /// copies do not overwrite any entries.
     Moved = 5,
 }
 
+/// The first bytes of a frame. A frame is the unit that the WAL writes and syncs.
+///
 /// ```text
 /// 0        4       8      16        24         32       40            48           56      60       64
 /// | crc32c | magic | salt | segment | sequence | synced | first index | last index | group | length | …
 /// 64      68         72     73        74     80
 /// | items | previous | kind | version | zero | items … | records … | commit u32 | magic u32 |
 /// ```
-/// `crc32c` covers bytes 4 to 80, so the length can be trusted before the body is read. `length`: of the body, `items`
-/// and records together; `items`: of the first part of it. `synced`: every frame up to this sequence was durable before
-/// this one was written, hence always `sequence - 1`. `first index`, `last index`, `group`: of the records inside; group
-/// and indexes are 0 if there are none, or records of several groups. `previous`: the commit checksum of the frame
-/// before. `commit`: see `commit_checksum`.
+/// - `crc32c` covers bytes 4 to 80, so the length can be trusted before the body is read.
+/// - `synced`: all frames up to this sequence number were durable before this frame was written. It
+///   always equals `sequence - 1`.
+/// - `first index`, `last index` and `group` describe the records. They are zero if the frame has
+///   no records, or has records of several groups.
+/// - `length` is the size of the body (items and records), and `items` is the size of the items.
+/// - `previous` is the commit checksum of the previous frame.
+/// - `commit` is this frame's commit checksum; see `commit_checksum`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     pub salt: u64,
@@ -144,7 +156,7 @@ impl FrameHeader {
         bytes
     }
 
-    /// `None`: no frame begins here.
+    /// Returns `None` if `bytes` does not start with a valid frame header.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.get(..FRAME_HEADER_BYTES)?;
         if get_u32(bytes, 4) != FRAME_MAGIC || get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) {
@@ -177,13 +189,13 @@ impl FrameHeader {
         (sound && known.contains(&u32::from(bytes[73]))).then_some(header)
     }
 
-    /// Header, body and trailer.
+    /// Returns the total size of the header, body and trailer.
     pub fn frame_bytes(&self) -> usize {
         FRAME_OVERHEAD_BYTES + self.length as usize
     }
 }
 
-/// The last 8 bytes of a frame.
+/// Encodes the last 8 bytes of a frame.
 pub fn encode_trailer(commit: u32) -> [u8; FRAME_TRAILER_BYTES] {
     let mut bytes = [0; FRAME_TRAILER_BYTES];
     put_u32(&mut bytes, 0, commit);
@@ -191,10 +203,11 @@ pub fn encode_trailer(commit: u32) -> [u8; FRAME_TRAILER_BYTES] {
     bytes
 }
 
-/// The commit checksum of a frame: the CRC32C of its header, its items, and the checksum field of each of its records.
+/// Computes a frame's commit checksum: the CRC32C of its header, its items, and the checksum field
+/// of each record.
 ///
-/// The records' own checksums cover the rest of their bytes. They were made or verified before the records came here,
-/// so the payload is not read a second time.
+/// Each record's own checksum covers the record's bytes. It was computed or verified before the
+/// record was submitted, so the payload does not have to be read again.
 pub fn commit_checksum(header: &[u8], items: &[u8], records: impl Iterator<Item = u32>) -> u32 {
     let commit = crc32c::crc32c_append(crc32c::crc32c(header), items);
     records.fold(commit, |commit, record| {
@@ -202,14 +215,15 @@ pub fn commit_checksum(header: &[u8], items: &[u8], records: impl Iterator<Item 
     })
 }
 
-/// A frame that verifies.
+/// The body of a frame whose checksums are valid.
 pub struct Verified<'a> {
     pub commit: u32,
     pub items: &'a [u8],
     pub records: &'a [u8],
 }
 
-/// Verifies the whole frame at the front of `bytes`, whose header is `header`: every record, and the commit checksum.
+/// Verifies the commit checksum and every record of the frame at the start of `bytes`. `header` is
+/// its decoded header.
 pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Verified<'a>> {
     let bytes = bytes.get(..header.frame_bytes())?;
     let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);

@@ -1,20 +1,26 @@
-//! The replicated log on disk: one for all groups of a process.
+//! The write-ahead log (WAL), which stores the Raft logs of all groups of a node.
 //!
-//! In:   batches of sealed records, hard states and configurations (`submit`); what nobody needs any more (`truncate`).
-//! Out:  tickets that become durable; records by group and index, from memory or disk; at opening, the state of every
-//!       group, or the exact place that is damaged.
-//! Not:  what a record means, when to truncate, who may vote. No clock and no randomness but those in the options.
+//! The caller submits batches of sealed records, hard states and configurations, and receives a WAL
+//! sequence number for each batch. The WAL reports which sequence numbers are durable, and serves
+//! reads by group and index from memory or disk. Opening it returns the state of every group, or
+//! the exact location of a corruption.
+//!
+//! This module does not interpret records, and does not decide when to compact or whether a replica
+//! may vote. Its clock and its only random value come from `WalOptions`.
+//!
 //! May import: `record`, `sys`.
 //!
 //! ```text
-//! open ─► recovery ─► scan, rebuild          layout, items: the bytes
-//!  └─► repair ─► evidence, damage            what is left of a damaged log, and what it may have promised
-//! submit, rebase, forget ─► queue (state) ─► writer ─► frame ─► output ─► disk
-//!                              ├─ rotate ◄─ spares: prepared and recycled files
-//!                              └─ moved: what keeps old segments from going
-//! read ◄─ group: where each record lies, and the latest ones in memory
+//! layout, items                      the on-disk format
+//! open ─► recovery ─► scan, rebuild  startup
+//!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
+//! submit, rebase, remove_group ─► queue (state) ─► writer ─► frame_builder ─► output ─► disk
+//!                                                   ├─ rotate ◄─ prealloc   spare segment files
+//!                                                   └─ rewrite              frees old segments
+//! read ◄─ group                      record locations, and a cache of recent records
 //! ```
-//! `docs/log-format.md` has the bytes, the crash states and what recovery concludes from each. Start at `writer.rs`.
+//! `docs/log-format.md` specifies the format, the possible crash states and how recovery handles
+//! each. Start reading at `writer.rs`.
 
 mod damage;
 mod error;
@@ -68,18 +74,22 @@ use shared::Shared;
 use state::Closing;
 use writer::Turn;
 
-/// An open log. Share it by reference or `Arc`. Dropping it without `close` stops at once, as a crash would.
+/// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
+/// writes, as a crash would.
 pub struct Wal {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Wal {
-    /// Opens the log in `dir`, or begins one there. `notify` is called, from any thread and with no lock held, after
-    /// something became durable, failed, or the disk became full or had space again; it may call every method but
-    /// `step` and `close`.
+    /// Opens or creates the WAL in `dir`, and returns it with the recovered state of each group.
+    /// Reads every retained byte once. The caller must hold the lock on the data directory.
     ///
-    /// The caller holds the folder's lock. Reads every retained byte once. Errors: `Damaged`, `Version`, `Options`, `Io`.
+    /// `notify` is called after a write becomes durable, after a fatal error, and when the disk
+    /// becomes full or has space again. It runs on any thread with no lock held, and may call any
+    /// method except `step` and `close`.
+    ///
+    /// Errors: `Corrupted`, `UnsupportedFormat`, `InvalidOptions`, `Io`.
     pub fn open(
         fs: Arc<dyn FileSystem>,
         dir: &Path,
@@ -106,17 +116,20 @@ impl Wal {
         Ok((wal, groups))
     }
 
-    /// `queue` and `write`.
+    /// Queues a batch and wakes the writer. See `enqueue`.
     pub fn submit(&self, batch: Batch) -> Result<u64, WalError> {
         let ticket = self.queue(batch)?;
         self.write();
         Ok(ticket)
     }
 
-    /// Queues a batch and returns its ticket; durable once `durable` has reached it. Records can be read at once.
+    /// Queues a batch and returns its WAL sequence number. The records are readable immediately,
+    /// and are durable once `durable_seq` reaches that number.
     ///
-    /// The submitter has sealed or verified the records: their structure is checked here, their checksums are not.
-    /// Errors: `Invalid` (nothing was queued), `Closed`, or the latched failure.
+    /// The caller must have sealed or verified the records: this method checks their structure but
+    /// not their checksums.
+    ///
+    /// Errors: `InvalidBatch` (nothing is queued), `Closed`, or an earlier fatal error.
     pub fn queue(&self, batch: Batch) -> Result<u64, WalError> {
         let parsed = submit::parse(batch)?;
         let mut state = self.shared.state.lock();
@@ -124,25 +137,28 @@ impl Wal {
         submit::accept(&mut state, parsed, self.shared.options.segment_bytes)
     }
 
-    /// Wakes the thread that writes what is queued. Costs nothing while it is at work: it looks at the queue again before
-    /// it sleeps. Left out, what is queued waits until that thread wakes by itself.
+    /// Wakes the writer thread. This is cheap while the writer is busy, because it checks the queue
+    /// again before it sleeps. Without this call, queued batches wait until the writer's idle
+    /// timeout.
     pub fn write(&self) {
         self.shared.write_asked.store(true, Ordering::Relaxed);
         self.shared.wake_writer.notify_one();
     }
 
-    /// Every ticket up to this is on disk. Never goes back.
+    /// Returns the WAL sequence number up to which all submissions are durable. It never decreases.
     pub fn durable(&self) -> u64 {
         self.shared.state.lock().durable
     }
 
-    /// Term and vote of every ticket up to this are on disk: at least `durable`, and ahead of it while records queue.
+    /// Returns the WAL sequence number up to which all terms and votes are durable. It can be ahead
+    /// of `durable_seq`, because votes are written before queued records.
     pub fn durable_votes(&self) -> u64 {
         let state = self.shared.state.lock();
         state.durable_votes.max(state.durable)
     }
 
-    /// The first failure of a write or sync, for ever. Tickets beyond `durable` then have an unknown outcome.
+    /// Returns the first fatal write or sync error, which is permanent. After it, submissions above
+    /// `durable_seq` may or may not be on disk.
     pub fn failure(&self) -> Option<WalError> {
         let has_failed = self.shared.has_failed.load(Ordering::Acquire);
         has_failed
@@ -150,8 +166,9 @@ impl Wal {
             .flatten()
     }
 
-    /// Appends to `out` the records `from` to `to` of a group, as far as they are in memory and `bytes_max` allows; at
-    /// least one, unless the first is not in memory. Copies; see `tail_chunks`.
+    /// Copies records `from..=to` of a group from memory into `out`: at least one, and further ones
+    /// up to `bytes_max`. Returns `Missing` if `from` is not in memory. `tail_chunks` avoids the
+    /// copy.
     pub fn read_tail(
         &self,
         group: u32,
@@ -163,8 +180,8 @@ impl Wal {
         read::read_tail(&self.shared, group, (from, to), bytes_max, out)
     }
 
-    /// `read_tail` without a copy: shared bytes, and the index of the last record in them. `None`: the first is not in
-    /// memory.
+    /// Like `read_tail`, but returns shared buffers and the index of their last record. Returns
+    /// `None` if `from` is not in memory.
     pub fn tail_chunks(
         &self,
         group: u32,
@@ -175,10 +192,10 @@ impl Wal {
         read::tail_chunks(&self.shared, group, from, to, bytes_max)
     }
 
-    /// The records `from` to `to` of a group, up to `bytes_max` and at least one. Blocks: reads the disk for what is
-    /// durable, and verifies every record.
+    /// Reads records `from..=to` of a group: at least one, and further ones up to `bytes_max`.
+    /// Blocks while it reads durable records from disk and verifies their checksums.
     ///
-    /// Errors: `Compacted`, `OutOfRange`, `Io`, `Damaged` (none of these is latched).
+    /// Errors: `Compacted`, `OutOfRange`, `Io`, `Corrupted`. None of them is fatal for the WAL.
     pub fn read(
         &self,
         group: u32,
@@ -189,8 +206,9 @@ impl Wal {
         read::read(&self.shared, group, (from, to), bytes_max)
     }
 
-    /// Nobody needs the entries of `group` up to `index` any more; all of them are applied. Whole segments go when no
-    /// group needs them, and a checkpoint that says so is durable; until then the entries can be read.
+    /// Allows the WAL to discard a group's entries up to `index`, which must all be applied. A
+    /// segment is deleted once no group needs it and a durable checkpoint records that. Until then
+    /// its entries remain readable.
     pub fn truncate(&self, group: u32, index: u64) {
         let mut state = self.shared.state.lock();
         if let Some(group) = state.groups.get_mut(&group) {
@@ -200,14 +218,20 @@ impl Wal {
         }
     }
 
-    /// The log of `group` begins behind (index, term), an entry that a snapshot holds, whose log time is `time`, and behind
-    /// which revisions go on with `next_revision`. Keeps the entries behind it if the log holds that entry, else drops all.
-    /// Term and vote stay; the commit index becomes `index` at least, also in what is submitted later. `conf`: the
-    /// configuration and its index, recorded unless the entries that stay have a later one.
+    /// Makes a group's log start after entry (`index`, `term`), the last entry of a snapshot.
+    /// `time` is that entry's log time, and `next_revision` is the first revision after it.
     ///
-    /// Queued behind what was submitted before, and woken for; seen by `read` and `submit` at once. Returns the ticket. Once it
-    /// is durable, older segments can go. Errors: as `queue`; `Invalid` for a base older than what is truncated, or one
-    /// that contradicts a committed entry: nothing has changed then.
+    /// If the log contains that entry, the later entries are kept; otherwise all entries are
+    /// dropped. The term and vote are unchanged. The commit index is raised to at least `index`,
+    /// also in later submissions. `conf` is the snapshot's configuration with its index, and is
+    /// stored unless the kept entries have a newer one.
+    ///
+    /// The change is queued after earlier submissions and is visible to `read` and `submit`
+    /// immediately. Wakes the writer and returns a WAL sequence number. Older segments can be
+    /// deleted once that number is durable.
+    ///
+    /// Errors: the same as `enqueue`. Returns `InvalidBatch` and changes nothing if `index` is
+    /// below the compacted index or the entry conflicts with a committed entry.
     pub fn rebase(
         &self,
         group: u32,
@@ -238,8 +262,9 @@ impl Wal {
         Ok(ticket)
     }
 
-    /// All that the log has of `group` counts no more, and keeps no segment; nothing is taken for it before the ticket is durable.
-    /// Then a group of this number is a new one. Errors: as `queue`.
+    /// Removes all data of a group and returns a WAL sequence number. Submissions for the group are
+    /// rejected until that number is durable. After that, the same id starts a new, empty group.
+    /// Errors: the same as `enqueue`.
     pub fn forget(&self, group: u32) -> Result<u64, WalError> {
         let ticket = {
             let mut state = self.shared.state.lock();
@@ -250,18 +275,20 @@ impl Wal {
         Ok(ticket)
     }
 
-    /// Forgets `GroupState::damage` of a group that was forgotten, durably. Blocks. Errors: `Io`; not latched.
+    /// Durably clears `GroupState::damage` of a removed group. Blocks. An `Io` error is not fatal
+    /// for the WAL.
     pub fn forget_damage(&self, group: u32) -> Result<(), WalError> {
         forget::forget_damage(&self.shared, group)
     }
 
-    /// Without threads: writes and syncs one frame, or does one other piece of work. False: there is none.
+    /// Performs one unit of background work, such as writing and syncing one frame. Returns false
+    /// if there is no work.
     ///
-    /// Panics with threads.
+    /// Panics unless `WalOptions::threads` is false.
     pub fn step(&self) -> bool {
         assert!(
             !self.shared.options.threads,
-            "a log with threads steps by itself"
+            "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
             let turn = self.shared.writer.lock().turn(&self.shared, true)?;
@@ -273,44 +300,49 @@ impl Wal {
         })
     }
 
-    /// Whether the store lacks space. While it does, the log gives it what it can, and takes no new entries for want of a segment.
+    /// Reports whether the store has run out of disk space. While it has, the WAL deletes its spare
+    /// files to free space for the store. It prepares no full-size segments, so new entries stall
+    /// once the active segment is full.
     pub fn yield_space(&self, yields: bool) {
         self.shared.state.lock().yields = yields;
         self.shared.wake_spares.notify_all();
     }
 
-    /// The group holds everything again that it may have acknowledged: forgets `GroupState::damage`, durably. Blocks.
+    /// Durably clears `GroupState::damage`. Call it once the group has received every entry that it
+    /// may have acknowledged. Blocks.
     ///
-    /// Errors: `Io`, and the group is still taken for damaged; not latched.
+    /// After an `Io` error the group remains marked as damaged. The error is not fatal for the WAL.
     pub fn set_repaired(&self, group: u32) -> Result<(), WalError> {
         repair::set_repaired(&self.shared, group)
     }
 
-    /// How far the log is, without allocation: what is asked once per turn.
+    /// Returns the values that the engine polls in every turn. Does not allocate.
     pub fn progress(&self) -> WalProgress {
         self.shared.progress()
     }
 
-    /// What of a group is on disk. `None`: nothing ever was.
+    /// Returns the durable state of a group, or `None` if the group does not exist.
     pub fn durable_group(&self, group: u32) -> Option<DurableGroup> {
         let state = self.shared.state.lock();
         state.groups.get(&group).map(|group| group.durable())
     }
 
-    /// Which entries of a group can be read. `None`: the log does not know it.
+    /// Returns the range of a group's readable entries, or `None` if the group does not exist.
     pub fn group(&self, group: u32) -> Option<GroupStatus> {
         let state = self.shared.state.lock();
         state.groups.get(&group).map(|known| known.status(group))
     }
 
-    /// Sizes, ranges, sync times.
+    /// Returns sizes, index ranges and fsync statistics.
     pub fn status(&self) -> WalStatus {
         self.shared.status()
     }
 
-    /// Writes what is queued, covers it by a mark, and stops. Later calls of `submit` fail with `Closed`.
+    /// Writes all queued batches and a final mark frame, then stops the threads. Later calls of
+    /// `submit` fail with `Closed`.
     ///
-    /// Errors: the latched failure; `Io` with `is_full` if something still waits for space.
+    /// Errors: an earlier fatal error, or `Io` with `is_resource_exhausted` if the disk has no
+    /// space for the queued batches.
     pub fn close(&self) -> Result<(), WalError> {
         self.shared
             .state
@@ -341,7 +373,8 @@ impl Wal {
             .collect::<Vec<_>>()
             .into_iter();
         let Some(writer) = threads.next() else { return };
-        // A panic in a thread was latched by that thread.
+        // A thread that panics stores the panic as the WAL's fatal error, so the result can be
+        // ignored.
         let _ = writer.join();
         self.shared.state.lock().writer_ended = true;
         self.shared.wake_spares.notify_all();

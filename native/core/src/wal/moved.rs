@@ -1,19 +1,22 @@
-//! Records that keep old segments from going are written again at the end of the log, so that the segments can go.
+//! Copies live records from the oldest segment to the end of the WAL, so that the segment can be
+//! deleted.
 //!
-//! All groups share the log. One that rests, or waits for a member that is away, would keep everybody's segments with its few
-//! records. So when most of the log is of no use to anybody, what is still needed of its oldest segment moves: with each new
-//! segment, a frame at a time, and behind what waits. On a full disk there is no new segment before an old one goes: there it
-//! moves as soon as that frees space.
+//! All groups share the WAL. A group that is idle, or that retains entries for an unreachable
+//! follower, could pin old segments with only a few records. So when most of the WAL is garbage,
+//! the live records of the oldest segment are rewritten. Rewriting starts after each rotation, and
+//! alternates frame by frame with queued submissions. On a full disk no rotation can happen before
+//! a segment is freed, so rewriting starts as soon as it would free space.
 //!
-//! SAFETY: a record that somebody needs is on disk at every moment, and recovery finds it in its place.
-//! Claim:   after a crash each group has the entries that it had, wherever they lie.
-//! Why:     a segment counts as free only when the copies are durable. They stand in frames of their own kind, whose records
-//!          replace nothing when the log is read (`Rebuild`). An entry that is replaced while it moves is replaced in the log
-//!          as well, behind its copy, since the frames are written one after the other.
-//! Rests:   a group is left alone while a replacement, or a new beginning, of its log is on its way to the disk: until then,
-//!          the old entries count, though they are not among those that are submitted.
-//! Checked: tests/wal/moved.rs: the plain model, crashes at every operation, every bit of a small log;
-//!          tests/wal/moved_full.rs.
+//! SAFETY: every live record is on disk at all times, and recovery finds it at the right index.
+//! Claim:   rewriting does not change which entries a group has after a crash.
+//! Why:     a segment is released only after the copies are durable. The copies are stored in
+//!          `Rewrite` frames, whose records never overwrite entries during recovery (see
+//!          `Rebuild`). Frames are written one at a time, so if an entry is overwritten while it is
+//!          being copied, the new entry follows the copy in the WAL and wins.
+//! Assumes: a group is not rewritten while an overwrite or a base for it is queued. Until that is
+//!          durable, recovery needs the old entries, which the submitted state no longer lists.
+//! Tested:  tests/wal/moved.rs (against a model, with a crash at every operation, and with every
+//!          bit flipped); tests/wal/moved_full.rs.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -24,15 +27,16 @@ use super::layout::FRAME_OVERHEAD_BYTES;
 use super::read::{Run, add_to_runs, read_run};
 use super::state::State;
 
-/// What moves in one frame.
+/// The records to copy in one frame.
 #[derive(Default)]
 pub struct Moving {
-    /// The segment that it is to leave.
+    /// The source segment.
     segment: u64,
     records: Vec<MovingRecord>,
-    /// Where they lie, in the same order, by group.
+    /// The disk reads that fetch `records`, in the same order, by group.
     runs: Vec<(u32, Vec<Run>)>,
-    /// Groups of which nothing that is needed stays behind; and the index up to which their entries are not needed.
+    /// (group, released index) of each group that has no live records left in the source segment
+    /// after this batch.
     done: Vec<(u32, u64)>,
 }
 
@@ -42,8 +46,9 @@ struct MovingRecord {
     from: Location,
 }
 
-/// What is to move next, into the last `room` bytes of the segment `newest`, which is written now. As in other frames, no further
-/// record goes beyond `bytes_max`. None: nothing, or not now.
+/// Selects the next records to copy into the remaining `available_bytes` of the active segment.
+/// Only the first record may make the frame exceed `bytes_max`. Returns `None` if nothing should be
+/// rewritten now.
 pub fn gather(state: &State, newest: u64, room: usize, bytes_max: usize) -> Option<Moving> {
     let segment = state.oldest_needed(newest);
     if segment == newest {
@@ -92,12 +97,13 @@ pub fn gather(state: &State, newest: u64, room: usize, bytes_max: usize) -> Opti
         moving.runs.push((number, runs));
         moving.done.push((number, group.wanted));
     }
-    // None: only a new beginning that is on its way keeps the segment.
+    // If no group finished, the segment is pinned only by a queued base.
     (!moving.done.is_empty()).then_some(moving)
 }
 
-/// Only where at least half of all records is of no use, and more than fits into two segments: so nothing moves that would soon
-/// be free by itself, and no more is written again than is written anew.
+/// Returns true if garbage makes up at least half of all record bytes and at least two segments'
+/// worth. This avoids copying records that compaction would soon release, and keeps the rewritten
+/// bytes below the newly written bytes.
 fn is_worth_it(state: &State, segments: Range<u64>) -> bool {
     let (mut written, mut largest) = (0, 0);
     for (_, entry) in state.segments.range(segments) {
@@ -109,14 +115,16 @@ fn is_worth_it(state: &State, segments: Range<u64>) -> bool {
     written >= needed + needed.max(2 * largest)
 }
 
-/// Whether all that is needed of the oldest segment fits into `room`, and takes less than it gives back. While the disk is full, nothing
-/// else moves: it would take the last room and free nothing.
+/// Returns true if all live records of the oldest segment fit into `available_bytes` and copying
+/// them frees more space than it uses. On a full disk, any other rewrite would use up the remaining
+/// space without freeing a segment.
 fn frees_space(state: &State, segments: Range<u64>, room: usize, bytes_max: usize) -> bool {
     let oldest = &state.segments[&segments.start];
     let groups = oldest.contents.last.keys();
     let needed = groups.flat_map(|group| state.groups[group].needed_in(segments.start as u32));
     let bytes: usize = needed.map(|(_, entry)| entry.length as usize).sum();
-    let frames = 1 + 2 * bytes / bytes_max; // two that follow each other hold more than `bytes_max`
+    // An upper bound: any two consecutive frames together hold more than `bytes_max`.
+    let frames = 1 + 2 * bytes / bytes_max;
     let is_mostly_free = 2 * bytes as u64 <= oldest.contents.bytes;
     bytes + frames * FRAME_OVERHEAD_BYTES <= room
         && (is_mostly_free || is_worth_it(state, segments))
@@ -127,7 +135,8 @@ impl Moving {
         self.records.is_empty()
     }
 
-    /// The records, one behind the other. Blocks. Errors: `Io`, `Damaged`; neither is latched.
+    /// Reads and concatenates the records. Blocks. Errors: `Io`, `Corrupted`; neither is fatal for
+    /// the WAL.
     pub fn read(&self) -> Result<Vec<u8>, WalError> {
         let mut bytes = Vec::new();
         for (group, runs) in &self.runs {
@@ -139,7 +148,8 @@ impl Moving {
     }
 }
 
-/// The records are durable at byte `offset` of segment `to`, and on.
+/// Updates the records' locations once their copies are durable, starting at byte `offset` of
+/// `target_segment`.
 pub fn publish(state: &mut State, moving: Moving, to: u64, mut offset: u32) {
     let Moving {
         segment,
@@ -148,7 +158,7 @@ pub fn publish(state: &mut State, moving: Moving, to: u64, mut offset: u32) {
         ..
     } = moving;
     for MovingRecord { group, index, from } in records {
-        let known = state.groups.get_mut(&group).expect("it has records");
+        let known = state.groups.get_mut(&group).expect("the group of a rewritten record must exist");
         let place = Location {
             segment: to as u32,
             offset,
@@ -156,10 +166,10 @@ pub fn publish(state: &mut State, moving: Moving, to: u64, mut offset: u32) {
         };
         known.relocate(index, from, place);
         offset += from.length;
-        let entry = state.segments.get_mut(&to).expect("it is written now");
+        let entry = state.segments.get_mut(&to).expect("the active segment must be registered");
         entry.contents.add(group, index, from.length);
     }
     let entry = state.segments.get_mut(&segment);
-    let entry = entry.expect("what is needed stays");
+    let entry = entry.expect("a segment with live records must not be released");
     entry.contents.last.extend(done);
 }

@@ -1,4 +1,4 @@
-//! From a folder to a running log: recovery, clean-up, and a new segment for the new life.
+//! Opens a WAL: runs recovery, deletes obsolete files, and starts a new segment.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -17,9 +17,11 @@ use super::types::{PAGE_BYTES, WalOptions};
 use super::writer::Turn;
 use crate::sys::{FileSystem, Open};
 
-/// Recovers, and begins a new segment with a checkpoint of everything: nothing is ever appended to a file that has seen
-/// a crash. On a full disk it is a short one, for votes; where there is not even space for that, it waits, and everything can be
-/// read meanwhile.
+/// Recovers the WAL and starts a new segment with a full checkpoint. A file that may have been
+/// affected by a crash is never appended to.
+///
+/// On a full disk the new segment is a small one, mainly for votes. If even that does not fit, the
+/// WAL opens anyway: reads work, and writes wait for space.
 pub fn open(
     fs: Arc<dyn FileSystem>,
     dir: &Path,
@@ -35,7 +37,7 @@ pub fn open(
     state.conf_items_bytes = state.count_conf_items();
     let names = list()?;
     remove_leftovers(&*fs, dir, &names, &state)?;
-    // One that is much longer was made for what was then still to come.
+    // Do not reuse a spare that is much larger than the WAL currently needs.
     let next = state.next_segment_bytes(&options);
     let wanted = next..=(2 * next).min(options.segment_bytes);
     let (spares, number) = adopt_spares(&*fs, dir, &names, &wanted)?;
@@ -60,7 +62,7 @@ pub fn open(
     Ok(shared)
 }
 
-/// Files that were being prepared, and segments that the last checkpoint no longer needs.
+/// Deletes half-prepared files, and segments that the last checkpoint no longer needs.
 fn remove_leftovers(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -78,7 +80,8 @@ fn remove_leftovers(
     Ok(())
 }
 
-/// Keeps spares of a length that is wanted, as many as are kept; removes the others. Also returns the highest number among them.
+/// Keeps up to `SPARES_MAX` spare files whose size is in `accepted_sizes`, and deletes the others.
+/// Also returns the highest file number found.
 fn adopt_spares(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -115,7 +118,7 @@ fn begin_segment(shared: &Shared) -> Result<(), WalError> {
         return Ok(());
     };
     match shared.writer.lock().rotate(shared, spare) {
-        Err(error) if error.is_full() => Ok(()), // the first turn tries again
+        Err(error) if error.is_full() => Ok(()), // the writer retries in its first step
         turn => turn.map(|turn| debug_assert_eq!(turn, Turn::Done)),
     }
 }

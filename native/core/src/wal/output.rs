@@ -1,4 +1,5 @@
-//! The writer's handle on a segment: each write goes to the end of its page, through the page cache or past it.
+//! The writer's handle on a segment file. It pads each write to a page boundary, and uses either
+//! buffered or direct I/O.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -15,18 +16,19 @@ static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
 pub struct Output {
     file: Arc<dyn File>,
-    /// Direct I/O only.
+    /// `None` for buffered I/O.
     pages: Option<Pages>,
 }
 
-/// What the last write put, from a page boundary on. Memory that is used again: every byte that is written was copied in.
+/// A reusable aligned buffer that holds the pages of the last write. Each write overwrites all
+/// pages that it uses, so stale bytes never reach the disk.
 #[derive(Default)]
 struct Pages {
     memory: Vec<Page>,
     used: usize,
 }
 
-/// Direct I/O takes whole pages at page-aligned addresses.
+/// Direct I/O requires whole pages at page-aligned addresses.
 #[repr(C, align(4096))]
 #[derive(Clone, Copy)]
 struct Page([u8; PAGE_BYTES]);
@@ -34,12 +36,13 @@ struct Page([u8; PAGE_BYTES]);
 const _: () = assert!(size_of::<Page>() == PAGE_BYTES && align_of::<Page>() == PAGE_BYTES);
 
 impl Output {
-    /// Writes through the page cache.
+    /// Creates a handle that writes through the page cache.
     pub fn cached(file: Arc<dyn File>) -> Self {
         Self { file, pages: None }
     }
 
-    /// For a new segment in `spare`: past the page cache if the options say so and the file system can.
+    /// Opens `spare` for a new segment. Uses direct I/O if it is enabled and the file system
+    /// supports it.
     pub fn open(shared: &Shared, spare: &Spare) -> Result<Self, WalError> {
         if shared.options.direct_io {
             match shared.fs.open(&spare.path, Open::Direct) {
@@ -56,9 +59,12 @@ impl Output {
         Ok(Self::cached(spare.file.clone()))
     }
 
-    /// Writes `parts` at `offset`, and zeros up to the end of the page: a write that ends within a page which is not in
-    /// the cache, as those of a recycled file, would first have to read it. Offsets follow each other without gaps; what could not
-    /// be written may be tried again from its offset.
+    /// Writes `slices` at `offset`, padded with zeros to the end of the page. Without padding, the
+    /// kernel would first have to read a last page that is not cached, which is common in a
+    /// recycled file.
+    ///
+    /// Each write must start where the previous one ended. A failed write may be retried at the
+    /// same offset.
     pub fn write(&mut self, offset: usize, mut parts: Vec<IoSlice<'_>>) -> io::Result<()> {
         let end = offset + parts.iter().map(|part| part.len()).sum::<usize>();
         parts.push(IoSlice::new(
@@ -68,9 +74,10 @@ impl Output {
             return sys::write_all_at(&*self.file, offset as u64, &mut parts);
         };
         let kept = offset % PAGE_BYTES;
-        // The first page again, as it was up to `offset`: the same bytes over the same bytes.
+        // The write starts inside the last page of the previous write. Move that page to the front,
+        // so that its bytes before `offset` are written again unchanged.
         if kept > 0 {
-            let last = pages.used.checked_sub(1).expect("offsets follow");
+            let last = pages.used.checked_sub(1).expect("writes must be contiguous");
             pages.memory.swap(0, last);
         }
         pages.used = end.div_ceil(PAGE_BYTES) - offset / PAGE_BYTES;
@@ -89,18 +96,18 @@ impl Output {
             &mut [IoSlice::new(bytes)],
         );
         if written.is_err() {
-            pages.used = 1; // the page before `offset` is the first
+            pages.used = 1; // a retry needs the page that contains `offset`
         }
         written
     }
 
-    /// Makes everything written durable.
+    /// Makes all previous writes durable.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync()
     }
 }
 
-/// The bytes of several pages.
+/// Views a list of pages as one byte slice.
 trait Flatten {
     fn as_flattened_mut(&mut self) -> &mut [u8];
 }

@@ -1,4 +1,4 @@
-//! Reads records back: from memory without a copy, from disk with every checksum verified.
+//! Reads records, either from memory without copying, or from disk with checksum verification.
 
 use std::sync::Arc;
 
@@ -9,14 +9,15 @@ use super::state::Segment;
 use super::types::{Chunk, TailRead};
 use crate::{record, sys};
 
-/// Records of one segment that lie close together: read at once.
+/// Consecutive records of one group that are close enough in a segment to be fetched with one read.
 pub struct Run {
     segment: Arc<Segment>,
     first_index: u64,
     locations: Vec<Location>,
 }
 
-/// Between two records of a run lie at most a trailer, a header and items; more is not worth reading.
+/// The largest gap between two records of a run. It leaves space for a frame trailer, a frame
+/// header and some items.
 const GAP_BYTES_MAX: u32 = 4096;
 
 impl Run {
@@ -76,8 +77,9 @@ pub fn read(
     Ok(out)
 }
 
-/// Where the records lie: the durable ones on disk, whose files are held against recycling; those behind them in memory. Both
-/// are looked up at one moment, as a record leaves memory when it is durable.
+/// Returns the disk reads for the durable records, and the in-memory chunks for the remaining ones.
+/// Each run holds a reference to its segment, which prevents recycling. Both are looked up under
+/// one lock, because a record can be evicted from memory as soon as it is durable.
 fn locate(
     shared: &Shared,
     number: u32,
@@ -105,13 +107,13 @@ fn locate(
     let mut runs: Vec<Run> = Vec::new();
     let mut bytes = 0;
     for index in from..=to.min(group.last_index()) {
-        let location = group.location(index).expect("within the group");
+        let location = group.location(index).expect("the index is within the log");
         if index > from && bytes + location.length as usize > bytes_max {
             break;
         }
         if location.segment == 0 {
             let tail = group.chunks(index, to, bytes_max.saturating_sub(bytes));
-            let (chunks, _) = tail.expect("what is not durable is in memory");
+            let (chunks, _) = tail.expect("a record that is not durable must be in memory");
             return Ok((runs, chunks));
         }
         bytes += location.length as usize;
@@ -121,7 +123,7 @@ fn locate(
     Ok((runs, Vec::new()))
 }
 
-/// Adds the record at `location` of `segment`.
+/// Adds a record to the last run if it is close enough, or else starts a new run.
 pub fn add_to_runs(runs: &mut Vec<Run>, segment: &Arc<Segment>, index: u64, location: Location) {
     match runs.last_mut() {
         Some(run)
@@ -140,7 +142,7 @@ pub fn add_to_runs(runs: &mut Vec<Run>, segment: &Arc<Segment>, index: u64, loca
     }
 }
 
-/// Appends the records of a run of `group`, verified.
+/// Reads and verifies the records of `run`, and appends them to `out`.
 pub fn read_run(group: u32, run: &Run, out: &mut Vec<u8>) -> Result<(), WalError> {
     let start = run.locations[0].offset;
     let mut bytes = vec![0; (run.end() - start) as usize];
@@ -161,7 +163,7 @@ pub fn read_run(group: u32, run: &Run, out: &mut Vec<u8>) -> Result<(), WalError
                 group: Some(group),
                 first_index: index,
                 last_index: Some(index),
-                reason: "a record does not verify",
+                reason: "a record failed verification",
             });
         }
         out.extend_from_slice(bytes);

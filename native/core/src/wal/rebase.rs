@@ -1,16 +1,19 @@
-//! A group's log begins anew behind an entry that a snapshot holds.
+//! Makes a group's log start after the last entry of a snapshot. That entry is called the *base*.
 //!
-//! SAFETY: what a base drops is exactly what Raft lets a snapshot replace, after a crash as before it.
-//! Claim:   behind a base at (index, term) the log holds the entries that it held behind that same entry, if it held that
-//!          entry, and else none. Recovery comes to the same, and hard states are as they were, but for a commit index that
-//!          has reached the base.
-//! Why:     whether the entries stay is decided here, where everything before the base is known, and written into the item.
-//!          Recovery need not decide: it may not know the entry's term any more, when the entry has gone with its segment.
-//!          In a frame the base stands before the records, and it shares no frame with records that were submitted before it
-//!          (`gather`), so recovery meets both in the order of submission. Until the base is durable, checkpoints speak of
-//!          what is, and no segment goes that holds entries of the group (`State::oldest_needed`).
-//! Rests:   the submitter has the snapshot's state on disk before it comes here (the engine).
-//! Checked: tests/wal/rebase.rs: a model, crashes at every operation, every bit of a small log.
+//! SAFETY: a base drops exactly the entries that Raft allows a snapshot to replace, both before and
+//! after a crash.
+//! Claim:   if the log contains the base entry (same index and term), the entries after it are
+//!          kept. Otherwise all entries are dropped. Recovery reaches the same result. The hard
+//!          state is unchanged, except that the commit index is raised to the base.
+//! Why:     whether to keep the entries is decided here, where the whole log is known, and the
+//!          decision is stored in the item. Recovery could not always decide, because the segment
+//!          with the base entry may have been deleted. Items precede records in a frame, and a base
+//!          never shares a frame with earlier records (`frame_builder::build`), so recovery applies
+//!          both in submission order. Until the base is durable, checkpoints describe the old log,
+//!          and no segment with entries of the group is deleted (`State::oldest_needed`).
+//! Assumes: the engine makes the snapshot's state durable before it submits the base.
+//! Tested:  tests/wal/rebase.rs (against a model, with a crash at every operation, and with every
+//!          bit flipped).
 
 use std::sync::Arc;
 
@@ -20,7 +23,8 @@ use super::state::{Queued, QueuedBase, State};
 use super::submit::{Ends, check_checkpoint};
 use super::types::{Base, Batch};
 
-/// Checks and queues. Returns the ticket. `conf`: index and ConfState, recorded unless the entries that stay have a later one.
+/// Validates and queues a base, and returns its WAL sequence number. `conf` is (index,
+/// `ConfState`), and is stored unless the kept entries have a newer configuration.
 pub fn accept(
     state: &mut State,
     number: u32,
@@ -66,7 +70,7 @@ pub fn accept(
     Ok(state.ticket)
 }
 
-/// Whether the entries behind the base stay; or why it cannot be.
+/// Validates the base. Returns true if the entries after it are kept.
 fn check(state: &State, number: u32, base: &Base) -> Result<bool, WalError> {
     let refuse = |reason| {
         Err(WalError::Invalid {
@@ -76,23 +80,23 @@ fn check(state: &State, number: u32, base: &Base) -> Result<bool, WalError> {
         })
     };
     if base.index == 0 {
-        return refuse("indexes begin at 1");
+        return refuse("the base index must be at least 1");
     }
     let Some(group) = state.groups.get(&number) else {
         return Ok(false);
     };
     let truncated = group.compacted_index.max(group.wanted);
     if base.index < truncated {
-        return refuse("its base is older than what is truncated");
+        return refuse("the base is below the compacted index");
     }
     let keeps = group.term_at(base.index) == Some(base.term);
     if !keeps && base.index <= truncated.max(group.submitted.commit) {
-        return refuse("its base contradicts a committed entry");
+        return refuse("the base conflicts with a committed entry");
     }
     Ok(keeps)
 }
 
-/// Index of the latest configuration of the group that was accepted.
+/// Returns the index of the group's most recently submitted configuration.
 fn known_conf(state: &State, number: u32) -> Option<u64> {
     let queued = state.queue.iter().rev();
     let mut queued = queued.flat_map(|queued| queued.confs.iter().rev());

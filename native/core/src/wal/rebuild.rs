@@ -1,4 +1,4 @@
-//! Turns the frames of a log, in order, back into the state of its groups.
+//! Replays the frames of a WAL, in order, to rebuild the state of its groups.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,21 +16,23 @@ use crate::record;
 #[derive(Default)]
 pub struct Rebuild {
     groups: BTreeMap<u32, Group>,
-    /// (index, term) of the latest checkpoint.
+    /// (index, term) of each group's last compacted entry, from the latest checkpoint or base.
     compacted: BTreeMap<u32, (u64, u64)>,
-    /// Entries of each group from before where its log begins here, which were written again.
+    /// Each group's rewritten entries that precede the start of its replayed log. `finish` prepends
+    /// them.
     moved: BTreeMap<u32, Moved>,
     segment: u64,
-    /// By segment.
+    /// Keyed by segment number.
     contents: BTreeMap<u64, Contents>,
-    /// Sequence and commit checksum that the next segment must begin with; `None` before the first.
+    /// The sequence number and previous checksum that the next segment's header must have. `None`
+    /// before the first segment.
     end: Option<(u64, u32)>,
-    /// The next checkpoint is the first of all: the groups begin with what it says.
+    /// False until the first checkpoint is applied. That checkpoint initializes the groups.
     begun: bool,
     path: std::path::PathBuf,
 }
 
-/// The oldest needed segment that a checkpoint names.
+/// Returns the number of the oldest needed segment from the items of a checkpoint.
 pub fn oldest_in(checkpoint: &[u8]) -> Option<u64> {
     items(checkpoint).find_map(|item| match item {
         Some(Item::Oldest { segment }) => Some(segment),
@@ -44,11 +46,11 @@ impl Rebuild {
         self.path = path.to_path_buf();
     }
 
-    /// A segment must begin where the one before ended.
+    /// Checks that a segment starts where the previous one ended.
     pub fn check_start(&self, path: &Path, header: &SegmentHeader) -> Result<(), WalError> {
         match self.end {
             Some(end) if end != (header.first_sequence, header.previous) => {
-                Err(self.damaged(path, 0, "it does not follow the segment before"))
+                Err(self.damaged(path, 0, "the segment does not continue the previous segment"))
             }
             _ => Ok(()),
         }
@@ -63,10 +65,10 @@ impl Rebuild {
     }
 
     pub fn apply(&mut self, path: &Path, offset: u64, found: &Found<'_>) -> Result<(), WalError> {
-        let malformed = |this: &Self| this.damaged(path, offset, "a frame's content is malformed");
+        let malformed = |this: &Self| this.damaged(path, offset, "a frame's body is malformed");
         let checkpoint = found.header.kind == FrameKind::Checkpoint;
         if !checkpoint && !self.begun {
-            return Err(self.damaged(path, offset, "its first checkpoint does not verify"));
+            return Err(self.damaged(path, offset, "the segment's first checkpoint is invalid"));
         }
         for item in items(found.items) {
             match item.ok_or_else(|| malformed(self))? {
@@ -82,7 +84,7 @@ impl Rebuild {
                 }
                 Item::Group { group, item } => {
                     if !self.apply_group(group, &item) {
-                        return Err(self.damaged(path, offset, "a checkpoint contradicts the log"));
+                        return Err(self.damaged(path, offset, "a checkpoint contradicts the preceding frames"));
                     }
                 }
                 Item::Base { group, base, keeps } => self.apply_base(group, &base, keeps),
@@ -116,7 +118,7 @@ impl Rebuild {
         Ok(())
     }
 
-    /// See `forget`.
+    /// Applies a `RemoveGroup` item.
     fn forget(&mut self, group: u32) {
         self.groups.remove(&group);
         self.compacted.remove(&group);
@@ -126,7 +128,8 @@ impl Rebuild {
         }
     }
 
-    /// The first checkpoint of all tells what went before; later ones repeat what is known, or something is wrong.
+    /// Applies a group's checkpoint item. The first checkpoint initializes the group. A later one
+    /// must match the replayed state; returns false if it does not.
     fn apply_group(&mut self, number: u32, item: &GroupItem) -> bool {
         self.compacted
             .insert(number, (item.compacted_index, item.compacted_term));
@@ -145,7 +148,7 @@ impl Rebuild {
         true
     }
 
-    /// See `rebase`.
+    /// Applies a `Base` item. See `rebase.rs`.
     fn apply_base(&mut self, number: u32, base: &Base, keeps: bool) {
         let group = self.groups.entry(number).or_default();
         group.written.begin_behind(base, keeps);
@@ -162,14 +165,15 @@ impl Rebuild {
         }
     }
 
-    /// False if entries are missing before this one.
+    /// Appends a record to its group. Returns false if that would leave a gap.
     fn apply_record(&mut self, header: &record::Header, location: Location) -> bool {
         let group = self.groups.entry(header.group).or_default();
         if header.index == 0 || header.index > group.last_index() + 1 {
             return false;
         }
         if header.index <= group.compacted_index {
-            // It replaces entries of segments that are gone. What went with them is told by the last checkpoint.
+            // The record overwrites entries from deleted segments. The preceding term is unknown
+            // here; `finish` takes it from the last checkpoint.
             group.rebase(header.index - 1, 0);
             if let Some(moved) = self.moved.get_mut(&header.group) {
                 moved.split_off(&header.index);
@@ -182,7 +186,8 @@ impl Rebuild {
         true
     }
 
-    /// A record that was written again takes its place, and replaces nothing. False: the group never had it.
+    /// Records the new location of a rewritten entry, without overwriting later entries. Returns
+    /// false if the entry does not match the group's log.
     fn apply_moved(&mut self, header: &record::Header, location: Location, payload: &[u8]) -> bool {
         let group = self.groups.entry(header.group).or_default();
         if header.index > group.compacted_index {
@@ -212,7 +217,8 @@ impl Rebuild {
         true
     }
 
-    /// Whether the entries of a group behind `index` are all there.
+    /// Returns true if no entry is missing between `index` and the start of the group's replayed
+    /// log.
     fn reaches(&self, number: u32, index: u64) -> bool {
         let group = self.groups.get(&number);
         let begins = group.map_or(0, |group| group.compacted_index);
@@ -221,10 +227,12 @@ impl Rebuild {
         begins <= index || self.moved.get(&number).is_some_and(whole)
     }
 
-    /// Whether the log held the entry of a base, so that what follows there follows the base.
+    /// Returns true if the log contained the base entry, so that its later entries validly follow
+    /// the base.
     ///
-    /// That entry may be gone, since what nobody needs does not move. It was the same one if it was committed; and if the entry behind
-    /// it has its term, since then one leader has made both, one after the other.
+    /// The entry itself may no longer be on disk, because released entries are not rewritten. It
+    /// still must have matched the base if it was committed. The same holds if the next entry has
+    /// the base's term, because then one leader created both in sequence.
     fn has_held(&self, number: u32, base: &Base) -> bool {
         let Some(group) = self.groups.get(&number) else {
             return false;
@@ -245,7 +253,8 @@ impl Rebuild {
         }
     }
 
-    /// Keeps what a record says of members, and forgets what it replaces.
+    /// Tracks configuration entries: drops those that this record overwrites, and adds the record
+    /// if it is one.
     fn note_conf(&mut self, header: &record::Header, payload: &[u8]) {
         let group = self.groups.entry(header.group).or_default();
         group
@@ -256,7 +265,8 @@ impl Rebuild {
         }
     }
 
-    /// The log was cut: what later checkpoints have told of truncation holds all the same. Returns the items that say so.
+    /// Applies the compaction points that the salvage scan found in checkpoints after the intact
+    /// range. Returns the encoded `Base` items that the next checkpoint must include.
     pub fn begin_behind(&mut self, note: &Note) -> Vec<u8> {
         let mut items = Vec::new();
         for GroupNote { group, base, .. } in &note.groups {
@@ -270,7 +280,8 @@ impl Rebuild {
                     ..*base
                 },
             };
-            // What has moved behind the damage is lost, and what is left then follows nothing.
+            // Entries that were rewritten to a place after the corruption are lost. If that leaves
+            // a gap, the remaining entries must be dropped too.
             let reaches = self.reaches(*group, base.index);
             if is_news || !reaches {
                 let keeps = reaches && self.has_held(*group, &base);
@@ -282,7 +293,8 @@ impl Rebuild {
         items
     }
 
-    /// Takes the last checkpoint's word for what is truncated.
+    /// Applies the last checkpoint's compaction points and returns the groups. Fails if an entry
+    /// after a compaction point is missing.
     pub fn finish(mut self) -> Result<BTreeMap<u32, Group>, WalError> {
         let mut groups = std::mem::take(&mut self.groups);
         for (number, group) in &mut groups {
@@ -296,7 +308,7 @@ impl Rebuild {
                     group: Some(*number),
                     first_index: group.last_index().min(index) + 1,
                     last_index: Some(group.compacted_index.max(index)),
-                    reason: "entries that were not truncated are missing",
+                    reason: "entries after the compacted index are missing",
                 });
             }
             group.compact(index);
@@ -311,7 +323,7 @@ impl Rebuild {
         Ok(groups)
     }
 
-    /// Damage whose extent no later frame tells.
+    /// Returns the error for a corruption of unknown extent.
     pub fn damaged(&self, file: &Path, offset: u64, reason: &'static str) -> WalError {
         let only = (self.groups.len() == 1)
             .then(|| self.groups.iter().next())
@@ -326,7 +338,9 @@ impl Rebuild {
         }
     }
 
-    /// A frame that was durable does not verify. `header`: its own, if that part is sound; `later`: a sound one behind.
+    /// Returns the error for a frame that was durable but is now invalid. `header` is the frame's
+    /// own header, if valid, and `later_header` is a valid header found after it. Both help to
+    /// narrow the range of lost entries.
     pub fn lost(
         &self,
         file: &Path,
@@ -334,7 +348,7 @@ impl Rebuild {
         header: Option<FrameHeader>,
         later: Option<FrameHeader>,
     ) -> WalError {
-        let reason = "a frame that was durable does not verify";
+        let reason = "a previously durable frame failed verification";
         let mut error = self.damaged(file, offset, reason);
         let WalError::Damaged {
             group,

@@ -1,20 +1,20 @@
-//! What a log folder says when it is opened: every group's state, or exactly what is damaged. Writes nothing but the
-//! last frame, once more, as it stands.
+//! Recovers the state of every group when the WAL is opened, or reports the exact location of a
+//! corruption. Its only write is to overwrite the last frame with identical bytes.
 //!
-//! | the last segment                                     | conclusion                                          |
-//! |------------------------------------------------------|-----------------------------------------------------|
-//! | header or first checkpoint does not verify           | damaged: both were durable before it had its name   |
-//! | file shorter than its header says                    | damaged: its length was durable before that         |
-//! | a seal follows the last good frame                   | damaged: its successor was durable, and is missing  |
-//! | no frame follows, and no later one exists            | the end; what stands there is a torn tail, or old   |
-//! | no frame follows, but a later one exists             | damaged: the missing one was durable before it      |
+//! | State of the newest segment                    | Conclusion                                                  |
+//! |------------------------------------------------|-------------------------------------------------------------|
+//! | invalid header or first checkpoint             | corrupted: both were durable before the file was renamed    |
+//! | shorter than its header states                 | corrupted: its length was durable before the rename         |
+//! | a seal follows the last valid frame            | corrupted: the next segment was durable, and is missing     |
+//! | invalid frame, with no valid header after it   | end of the WAL: the rest is a torn tail or recycled bytes   |
+//! | invalid frame, with a valid header after it    | corrupted: the frame was durable before the later write     |
 //!
-//! | an older segment                                     | conclusion                                          |
-//! |------------------------------------------------------|-----------------------------------------------------|
-//! | before the oldest that the last checkpoint names     | a leftover, not read                                |
-//! | missing, or header does not verify                   | damaged                                             |
-//! | frames up to the successor's first sequence verify   | sound; what stands behind them is not looked at     |
-//! | one of them does not                                 | damaged                                             |
+//! | State of an older segment                      | Conclusion                                                  |
+//! |------------------------------------------------|-------------------------------------------------------------|
+//! | older than the last checkpoint requires        | obsolete: not read                                          |
+//! | missing, or invalid header                     | corrupted                                                   |
+//! | valid up to the next segment's first sequence  | intact: any further bytes are ignored                       |
+//! | an invalid frame before that point             | corrupted                                                   |
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -33,13 +33,13 @@ use super::state::{Contents, Segment, SegmentEntry, State};
 use super::writer::{Active, Sweep, Writer};
 use crate::sys::{self, File, FileSystem, Open};
 
-/// A sound log.
+/// The result of a successful recovery.
 pub struct Recovered {
     pub state: State,
     pub writer: Writer,
 }
 
-/// A segment file, opened; its header verified.
+/// An open segment file with a verified header.
 struct Candidate {
     number: u64,
     path: PathBuf,
@@ -48,7 +48,8 @@ struct Candidate {
     header: SegmentHeader,
 }
 
-/// Reads the segments `numbers`, ascending. With the note of a damage, up to its cut, if no newer segment exists yet.
+/// Recovers from the given segments, which must be in ascending order. If there is a repair state
+/// and no segment was created since the repair, reads only the intact range.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -127,9 +128,9 @@ pub fn recover(
     for (number, entry) in &mut segments {
         entry.contents = rebuild.take_contents(*number);
     }
-    let (offset, sequence, previous) = end.expect("there is a last segment");
+    let (offset, sequence, previous) = end.expect("at least one segment was read");
     let groups = rebuild.finish()?;
-    let newest = candidates.pop().expect("there is a last segment");
+    let newest = candidates.pop().expect("at least one segment was read");
     let newest_bytes = newest.bytes;
     let active = Active {
         segment: segments[&last].segment.clone(),
@@ -161,15 +162,16 @@ pub fn recover(
     })
 }
 
-/// Writes the last frame over itself, and syncs.
+/// Overwrites the last frame with identical bytes, and syncs it.
 ///
-/// SAFETY: what recovery reports stays true after the next power loss.
-/// Claim:   every reported frame is on the disk, not only in the page cache.
-/// Why:     all but the last were synced before the one behind them was written. The last may have been left in the
-///          cache by a process that ended; worse, its sync may have failed, and then the kernel takes its pages for
-///          clean, so that a sync alone would succeed and save nothing. Written again they are dirty again.
-/// Rests:   a sector is written whole or not at all, and these hold the same bytes before and after.
-/// Checked: tests/wal/crash.rs (a_failed_sync_is_not_believed_after_a_restart).
+/// SAFETY: the state that recovery reports survives the next power loss.
+/// Claim:   every recovered frame is on disk, and not only in the page cache.
+/// Why:     each frame except the last was synced before its successor was written. The last frame
+///          may be only in the page cache if the process died before syncing it. Its fsync may also
+///          have failed, in which case the kernel marks the pages clean, and another fsync would
+///          succeed without writing them. Writing the frame again marks the pages dirty.
+/// Assumes: sector writes are atomic, and these sectors hold the same bytes before and after.
+/// Tested:  tests/wal/crash.rs (a_failed_sync_is_not_believed_after_a_restart).
 fn write_again(
     candidate: &Candidate,
     bytes: &[u8],
@@ -199,7 +201,7 @@ fn open_segment(
     let bytes = file.len().map_err(WalError::io("measure", &path))?;
     let mut header = [0; SEGMENT_HEADER_BYTES];
     if bytes < header.len() as u64 {
-        return Err(rebuild.damaged(&path, bytes, "the segment is cut off"));
+        return Err(rebuild.damaged(&path, bytes, "the segment is truncated"));
     }
     sys::read_exact_at(&*file, 0, &mut header).map_err(WalError::io("read", &path))?;
     match SegmentHeader::decode(&header) {
@@ -210,8 +212,8 @@ fn open_segment(
             bytes,
             header,
         }),
-        Ok(_) => Err(rebuild.damaged(&path, 0, "the segment belongs under another name")),
-        Err(SegmentFault::Damaged) => Err(rebuild.damaged(&path, 0, "its header does not verify")),
+        Ok(_) => Err(rebuild.damaged(&path, 0, "the segment's number does not match its file name")),
+        Err(SegmentFault::Damaged) => Err(rebuild.damaged(&path, 0, "the segment header is invalid")),
         Err(SegmentFault::Version(found)) => Err(WalError::Version { file: path, found }),
     }
 }
@@ -223,10 +225,11 @@ fn read_segment(candidate: &Candidate) -> Result<Vec<u8>, WalError> {
     Ok(bytes)
 }
 
-/// The oldest segment that is needed, as the latest checkpoint in the newest segment says.
+/// Returns the number of the oldest needed segment, according to the last checkpoint in the newest
+/// segment.
 fn oldest_named(newest: &Candidate, bytes: &[u8], rebuild: &Rebuild) -> Result<u64, WalError> {
     if newest.bytes != newest.header.segment_bytes {
-        return Err(rebuild.damaged(&newest.path, newest.bytes, "the segment is cut off"));
+        return Err(rebuild.damaged(&newest.path, newest.bytes, "the segment is truncated"));
     }
     let mut scan = Scan::new(bytes, newest.header);
     let mut oldest = None;
@@ -242,21 +245,22 @@ fn oldest_named(newest: &Candidate, bytes: &[u8], rebuild: &Rebuild) -> Result<u
         Some(oldest) if oldest <= newest.number => Ok(oldest),
         _ => {
             let offset = SEGMENT_HEADER_BYTES as u64;
-            Err(rebuild.damaged(&newest.path, offset, "its first checkpoint does not verify"))
+            Err(rebuild.damaged(&newest.path, offset, "the segment's first checkpoint is invalid"))
         }
     }
 }
 
-/// Where the frames of a segment end.
+/// Where to stop reading a segment.
 #[derive(Clone, Copy)]
 enum Until {
-    /// With the one before this: it is the next segment's first, or damaged.
+    /// Before the frame with this sequence number, which is either the next segment's first frame
+    /// or the first corrupted one.
     Sequence(u64),
-    /// As far as they go.
+    /// After the last valid frame.
     LastFrame,
 }
 
-/// Reads the frames of one segment.
+/// Replays the frames of one segment into `rebuild`.
 fn read_frames<'a>(
     candidate: &Candidate,
     bytes: &'a [u8],
@@ -281,7 +285,7 @@ fn read_frames<'a>(
             break;
         };
         if found.header.kind == FrameKind::Seal {
-            return Err(rebuild.damaged(path, offset as u64, "the segment behind it is missing"));
+            return Err(rebuild.damaged(path, offset as u64, "the next segment is missing"));
         }
         rebuild.apply(path, offset as u64, &found)?;
     }

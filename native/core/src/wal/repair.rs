@@ -1,18 +1,25 @@
-//! Opens a damaged log with what stands before the damage, and says what may be lost.
+//! Opens a corrupted WAL with the frames that precede the corruption, and reports what each group
+//! may have lost.
 //!
-//! SAFETY: a replica that opens a damaged log keeps no promise that it cannot see, and breaks none that it can.
-//! Claim:   (1) What is left of each group is the log as it was at one moment, but for what a later checkpoint says is
-//!          truncated: nothing is invented, no entry stands beside one that it never stood beside. (2) Term and vote do not go
-//!          behind any that a readable byte shows. (3) Whoever opens it is told, again at every opening, until
-//!          `set_repaired`; also after a crash at any point in here. (4) No byte of the log is destroyed.
-//! Why:     (1) The frames are read in order, as ever, and the first that does not verify ends the log, of all groups: it
-//!          may have held anything. Where the log begins follows from the latest sound checkpoint, wherever it stands,
-//!          since segments before its oldest one may be gone. (2) `evidence` collects from every sound frame behind the
-//!          damage, and the new segment states what it found before anything else. (3) The note is durable before a file is
-//!          touched, and each step can be done again. (4) Files are renamed; the one that the cut lies in is copied first.
-//! Rests:   the note tells old segments from new ones: those behind the cut are old until its stage is `SetAside`.
-//!          The host neither votes nor acknowledges for a group with `GroupState::damage`.
-//! Checked: tests/wal/repair.rs: every bit of a small log, every operation of a repair, against the history of the log.
+//! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
+//! it may have lost other votes and entries.
+//! Claim:   (1) Each group's recovered log equals its log at some earlier time, minus the entries
+//!          that a later checkpoint marks as compacted. Entries from different times are never
+//!          mixed. (2) The term and vote are at least as high as any readable hard state. (3) Every
+//!          `open` reports the damage until `set_repaired` is called, even after a crash during
+//!          repair. (4) No byte of the WAL is destroyed.
+//! Why:     (1) Frames are read in order. The first invalid frame ends the logs of all groups,
+//!          because it may have held data of any group. The WAL's start comes from the latest valid
+//!          checkpoint, even one after the corruption, because older segments may already be
+//!          deleted. (2) The salvage scan reads every valid frame after the corruption, and the
+//!          next segment starts with the values that it found. (3) The repair state is durable
+//!          before any segment is changed, and every step is idempotent. (4) Segments are renamed,
+//!          not deleted. The segment in which the intact range ends is copied before it is
+//!          truncated.
+//! Assumes: segments after the intact range predate the repair until the stage is `Quarantined`. A
+//!          replica does not vote or acknowledge entries while `GroupState::damage` is set.
+//! Tested:  tests/wal/repair.rs flips every bit of a small log and crashes at every operation of a
+//!          repair, and compares the result with the log's history.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -29,14 +36,14 @@ use super::shared::{Shared, segment_path};
 use super::types::{Base, Damage};
 use crate::sys::{self, FileSystem, Open};
 
-/// A segment file, whatever is in it.
+/// The headers of a segment file that may be corrupted.
 struct Found {
     number: u64,
     path: PathBuf,
     length: u64,
-    /// If it verifies and is of this segment.
+    /// `None` if the header is invalid or belongs to another segment.
     header: Option<SegmentHeader>,
-    /// Of the frame behind it, if that is the first checkpoint.
+    /// The header of the first frame, if it is a checkpoint of this segment.
     first: Option<FrameHeader>,
 }
 
@@ -58,26 +65,30 @@ impl Found {
         })
     }
 
-    /// Read anew each time: a log may be larger than memory.
+    /// Reads the file. The contents are not cached, because the WAL may be larger than memory.
     fn bytes(&self, fs: &dyn FileSystem) -> Result<Vec<u8>, WalError> {
         sys::read_file(fs, &self.path).map_err(WalError::io("read", &self.path))
     }
 
-    /// Frames have the salt of their opening, and bytes of earlier lives have others.
+    /// Returns the salt of the segment's frames. It distinguishes them from stale bytes in a
+    /// recycled file.
     fn salt(&self) -> Option<u64> {
         let of_header = self.header.map(|header| header.salt);
         of_header.or(self.first.map(|first| first.salt))
     }
 
-    /// Whether nothing can be missing at its end, if it is the newest.
+    /// Returns true if the header is valid and the file has the length that the header states.
     fn is_whole(&self) -> bool {
         self.header
             .is_some_and(|header| header.segment_bytes == self.length)
     }
 }
 
-/// Finds where the log is sound, and what the rest shows. `numbers`: of all segments, ascending. `known`: the note of an
-/// earlier damage. `error`: why recovery has refused. `told`: groups to be spoken of in any case.
+/// Finds the intact range, salvages the remaining bytes, and returns the new repair state.
+///
+/// `segment_numbers` lists all segments in ascending order. `previous_state` is the repair state of
+/// an earlier corruption. `error` is the error with which recovery failed. `required_groups` are
+/// reported as damaged even if the scan finds no trace of them.
 pub fn plan(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -89,7 +100,8 @@ pub fn plan(
     let found = numbers.iter().map(|number| Found::look(fs, dir, *number));
     let segments = found.collect::<Result<Vec<Found>, WalError>>()?;
     let salts: BTreeSet<u64> = segments.iter().filter_map(Found::salt).collect();
-    // First for the latest checkpoint alone: where the log begins decides where it ends.
+    // Scan the whole WAL first. Its latest checkpoint names the first segment, from which the
+    // intact range is measured.
     let mut all = Evidence::new(0, salts.clone());
     for segment in &segments {
         all.look(segment.number, &segment.bytes(fs)?, 0);
@@ -108,7 +120,9 @@ pub fn plan(
     let whole = newest.is_some_and(Found::is_whole);
     let cut_behind_all = newest.is_some_and(|newest| newest.number == cut.last);
     if cut_behind_all && whole && !behind.is_behind(cut.sequence) {
-        return Err(error.clone()); // every frame is sound: what they say cannot be
+        // All frames have valid checksums but their contents are inconsistent. Repair cannot fix
+        // that.
+        return Err(error.clone());
     }
     behind.close(cut.sequence, whole);
     let aside = numbers.iter().copied().filter(|number| *number >= cut.last);
@@ -128,7 +142,7 @@ pub fn plan(
     })
 }
 
-/// How far frames follow each other from segment `first` on.
+/// Returns the longest unbroken chain of valid frames that starts in `first_segment`.
 fn cut(fs: &dyn FileSystem, segments: &[Found], first: u64) -> Result<Cut, WalError> {
     let mut cut = Cut::default();
     let mut rest = segments.iter().filter(|segment| segment.number >= first);
@@ -168,7 +182,8 @@ fn cut(fs: &dyn FileSystem, segments: &[Found], first: u64) -> Result<Cut, WalEr
 }
 
 impl GroupNote {
-    /// What is to be said of a group. `old`: what was said of an earlier damage.
+    /// Builds a group's repair state from the salvage scans, merged with its `previous` state from
+    /// an earlier corruption.
     fn of(
         group: u32,
         old: Option<&GroupNote>,
@@ -195,7 +210,7 @@ impl GroupNote {
                 time: seen.last_time,
                 next_revision: seen.next_revision,
             });
-        // The latest that is certainly committed, else the oldest.
+        // Use the latest configuration that is known to be committed, or else the oldest one.
         let confs = all.confs.get(&group);
         let conf = confs.and_then(|confs| {
             let committed = confs.range(..=base.index).next_back();
@@ -219,7 +234,8 @@ impl GroupNote {
     }
 }
 
-/// Gives what the note names another name. May be done again.
+/// Moves the segments after the intact range to their quarantine paths, and copies the segment in
+/// which the range ends. Idempotent.
 pub fn set_aside(fs: &dyn FileSystem, dir: &Path, note: &mut Note) -> Result<(), WalError> {
     if note.stage == Stage::SetAside {
         return Ok(());
@@ -247,7 +263,7 @@ fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, WalError> {
     }
 }
 
-/// A whole and durable copy: whatever a crash has left of an earlier one is made anew.
+/// Copies a file and syncs the copy. Replaces any partial copy left by a crash.
 fn copy(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
     let bytes = sys::read_file(fs, from).map_err(WalError::io("read", from))?;
     if exists(fs, to)? {
@@ -261,7 +277,8 @@ fn copy(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
     file.sync().map_err(WalError::io("sync", to))
 }
 
-/// Recovers; a damaged log only if there are `groups` to be told so of. Also returns the note, if there is one.
+/// Recovers the WAL, and repairs it if it is corrupted and `groups` is not empty. Also returns the
+/// repair state, if any.
 pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -290,7 +307,9 @@ pub fn open(
     Ok((recovered, note))
 }
 
-/// Raises what was recovered to what the note says, and has the next segment begin with it.
+/// Raises the recovered terms and votes to the salvaged ones, and schedules them to be written at
+/// the start of the next segment. Also restores missing configurations and marks unrepaired groups
+/// as damaged.
 fn restate(recovered: &mut Recovered, note: &Note) {
     let state = &mut recovered.state;
     for told in &note.groups {
@@ -335,7 +354,8 @@ pub fn set_repaired(shared: &Shared, group: u32) -> Result<(), WalError> {
     forget_if_repaired(shared)
 }
 
-/// Removes the note when every group is repaired, and nobody needs the cut any more since a newer segment exists.
+/// Deletes the repair state once all groups are repaired and a newer segment exists. Until that
+/// segment exists, recovery needs the intact range to know where to stop.
 pub fn forget_if_repaired(shared: &Shared) -> Result<(), WalError> {
     let mut held = shared.note.lock();
     let newest = shared.state.lock().segments.keys().next_back().copied();

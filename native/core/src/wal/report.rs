@@ -1,11 +1,11 @@
-//! What is told of a group: to checkpoints, to those who ask, and at opening.
+//! Converts a group's in-memory state into checkpoint items and public status types.
 
 use super::group::Group;
 use super::items::GroupItem;
 use super::types::{DurableGroup, GroupState, GroupStatus};
 
 impl Group {
-    /// What a checkpoint says of this group.
+    /// Returns the group's item for a checkpoint with the given compaction point.
     pub fn item(&self, (compacted_index, compacted_term): (u64, u64)) -> GroupItem {
         GroupItem {
             hard_state: self.written.hard_state,
@@ -36,7 +36,7 @@ impl Group {
         }
     }
 
-    /// What recovery reports.
+    /// Returns the state that `Wal::open` reports for the group.
     pub fn state(&self, group: u32) -> GroupState {
         GroupState {
             group,

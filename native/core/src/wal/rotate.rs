@@ -1,4 +1,4 @@
-//! The step from one segment to the next.
+//! Segment rotation: switches the writer to a new segment.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -17,20 +17,25 @@ use super::types::PAGE_BYTES;
 use super::writer::{Active, Sweep, Turn, Writer};
 
 impl Writer {
-    /// Goes on in a new segment: file, name and folder are durable before the first frame behind its checkpoint.
+    /// Starts a new segment in `spare`. Its header, first checkpoint and directory entry are
+    /// durable before any other frame is written to it.
     ///
-    /// SAFETY: what lies behind the last good frame of the segment before can never come back.
-    /// Claim:   a torn frame that recovery has rejected is rejected for ever, whatever its sectors turn out to be.
-    /// Why:     the new segment's header names its first sequence and the commit checksum before it. Recovery reads
-    ///          the older segment up to that sequence and no further. Then the older one is also cut off.
-    /// Rests:   after recovery nothing is written but through here; the cut comes after the new segment is durable.
-    /// And:     a shortage on the way leaves everything as it was. The file has no segment's name by then, so nobody reads it.
-    /// Checked: tests/wal/crash.rs (crashes while recovering from crashes); tests/wal/full.rs.
+    /// SAFETY: bytes after the last valid frame of the previous segment are never recovered later.
+    /// Claim:   a torn frame that recovery has rejected stays rejected, whatever its sectors later
+    ///          contain.
+    /// Why:     the new segment's header stores its first sequence number and the previous commit
+    ///          checksum. Recovery reads the older segment only up to that sequence number. The
+    ///          older segment is also truncated there.
+    /// Assumes: the first append after recovery goes through this method, and the truncation
+    ///          happens after the new segment is durable. Resource exhaustion during rotation
+    ///          changes nothing, because the file does not have a segment's name yet and recovery
+    ///          ignores it.
+    /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/full.rs.
     pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<Turn, WalError> {
         let number = self.segment + 1;
         assert!(
             number <= u64::from(u32::MAX),
-            "locations hold 32 bits of it"
+            "segment numbers must fit in the 32 bits of Location::segment"
         );
         let (oldest, compaction, items) = {
             let state = shared.state.lock();
@@ -52,11 +57,13 @@ impl Writer {
         };
         self.enter(shared, path, &spare, (oldest, &compaction));
         self.sweep = Sweep::Due;
-        self.uncovered = false; // a segment whose checkpoint does not verify is damaged, whatever follows
+        // The first checkpoint needs no mark frame: recovery always treats an invalid one as
+        // corruption.
+        self.uncovered = false;
         if let Some(old) = old {
             let (segment, sequence, previous, _) = before;
             match seal(old, (segment, sequence, previous)) {
-                Err(error) if error.is_full() => {} // it only helps recovery
+                Err(error) if error.is_full() => {} // the seal only helps to detect a lost segment
                 sealed => sealed?,
             }
             shared.state.lock().unused = 0;
@@ -64,7 +71,8 @@ impl Writer {
         Ok(Turn::Done)
     }
 
-    /// Segment `number` in `spare`: header, checkpoint, name.
+    /// Writes the header and first checkpoint to `spare`, then durably renames it to segment
+    /// `number`.
     fn begin(
         &mut self,
         shared: &Shared,
@@ -110,7 +118,7 @@ impl Writer {
         Ok(path)
     }
 
-    /// The new segment is durable: makes it known, and lets go of those before `oldest`.
+    /// Registers the new, durable segment and releases the segments before `oldest_segment`.
     fn enter(
         &mut self,
         shared: &Shared,
@@ -124,7 +132,7 @@ impl Writer {
             file: spare.file.clone(),
             bytes: AtomicU64::new(spare.bytes),
         });
-        self.active.as_mut().expect("just made").segment = segment.clone();
+        self.active.as_mut().expect("create_segment has set the active segment").segment = segment.clone();
         {
             let mut state = shared.state.lock();
             state.segments.insert(
@@ -142,8 +150,8 @@ impl Writer {
     }
 }
 
-/// Writes the end mark behind the last frame of a segment that has a successor: if that one vanishes, recovery knows.
-/// A segment that recovery found is also cut off there.
+/// Appends a seal frame to the previous segment, so that recovery can detect the loss of its
+/// successor. A segment from before the restart is also truncated after the seal.
 fn seal(mut old: Active, (segment, sequence, previous): (u64, u64, u32)) -> Result<(), WalError> {
     let header = FrameHeader {
         salt: old.salt,

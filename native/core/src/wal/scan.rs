@@ -1,28 +1,28 @@
-//! Walks the frames of one segment and verifies each.
+//! Iterates over the frames of one segment and verifies each of them.
 
 use super::layout::{
     FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, Verified, verify_frame,
 };
 
-/// A frame that verifies, and is the one that had to follow.
+/// A frame with valid checksums that continues the chain of frames.
 pub struct Found<'a> {
     pub header: FrameHeader,
     pub items: &'a [u8],
     pub records: &'a [u8],
-    /// Where the records begin in the segment.
+    /// Offset of the first record in the segment.
     pub records_offset: usize,
 }
 
 pub struct Scan<'a> {
     bytes: &'a [u8],
     segment: SegmentHeader,
-    /// Behind the last frame found.
+    /// End of the last scanned frame.
     pub offset: usize,
-    /// Where the last frame found begins.
+    /// Start of the last scanned frame.
     pub last_offset: usize,
-    /// Of the frame that must follow.
+    /// Sequence number of the next expected frame.
     pub sequence: u64,
-    /// Commit checksum of the last frame found.
+    /// Commit checksum of the last scanned frame.
     pub previous: u32,
 }
 
@@ -47,7 +47,7 @@ impl<'a> Scan<'a> {
         header.salt == self.segment.salt && header.segment == self.segment.segment
     }
 
-    /// The header at `offset`, if it is the frame that must follow, or the seal in its place.
+    /// Returns the header at `offset` if it continues the chain of frames. It may be a seal.
     pub fn header(&self) -> Option<FrameHeader> {
         let header = FrameHeader::decode(self.bytes.get(self.offset..)?)?;
         let follows = self.is_ours(&header)
@@ -57,7 +57,8 @@ impl<'a> Scan<'a> {
         follows.then_some(header)
     }
 
-    /// The next frame; `None` if what stands there is none, or a torn or damaged one.
+    /// Returns the next frame, or `None` if it is absent, torn or corrupted. The scanner does not
+    /// advance past a seal.
     pub fn next_frame(&mut self) -> Option<Found<'a>> {
         let header = self.header()?;
         let Verified {
@@ -80,7 +81,8 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// A frame behind `offset` that says that the one at `offset` was durable.
+    /// Searches the rest of the segment for a frame header which proves that the frame at `offset`
+    /// was durable.
     pub fn covering(&self) -> Option<FrameHeader> {
         let covers = |header: &FrameHeader| self.is_ours(header) && header.synced >= self.sequence;
         let rest = self.bytes.get(self.offset..).unwrap_or_default();

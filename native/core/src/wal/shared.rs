@@ -1,4 +1,4 @@
-//! What the log's threads and its users hold together.
+//! The state that the WAL's threads and callers share, and the WAL's file names.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,28 +14,32 @@ use super::types::{SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
 use super::writer::Writer;
 use crate::sys::FileSystem;
 
-/// Locks are taken in this order: note, writer or spares, then state. Nobody waits for a disk while holding the state.
+/// Lock order: `repair_state`, then `writer` or `preallocator`, then `state`. No thread does disk
+/// I/O while it holds `state`.
 pub struct Shared {
     pub fs: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     pub options: WalOptions,
     pub notify: Arc<dyn Fn() + Send + Sync>,
     pub state: Mutex<State>,
-    /// `state` has a failure. Everybody asks at each call, and must not wait for whoever has the lock.
+    /// True if `state.failure` is set. Callers check it very often, so it must be readable without
+    /// the lock.
     pub has_failed: AtomicBool,
-    /// Tells a writer that polls what `wake_writer` tells one that sleeps. A hint: the queue decides.
+    /// Wakes a busy-polling writer, as `wake_writer` wakes a sleeping one. It is only a hint; the
+    /// writer checks the queue itself.
     pub write_asked: AtomicBool,
     pub wake_writer: Condvar,
     pub wake_spares: Condvar,
     pub writer: Mutex<Writer>,
     pub spares: Mutex<Spares>,
     pub syncs: Syncs,
-    /// Of damage that is not repaired.
+    /// `None` unless the WAL was corrupted and the repair is not finished.
     pub note: Mutex<Option<Note>>,
 }
 
 impl Shared {
-    /// One that is long enough for what waits. Those that are not are given up.
+    /// Takes a spare file that is large enough for the next queued write. Smaller spares found on
+    /// the way are retired.
     pub fn take_spare(&self) -> Option<Spare> {
         let mut state = self.state.lock();
         let needed = state.needed_bytes().min(self.options.segment_bytes);
@@ -53,14 +57,15 @@ impl Shared {
         None
     }
 
-    /// Whether the writer meets a shortage. Whoever looks is woken.
+    /// Records whether writes are failing from resource exhaustion, and calls `notify`.
     pub fn note_refusal(&self, refused: bool) {
         self.state.lock().write_refused = refused;
         (self.notify)();
     }
 
-    /// Latches the first failure: from here on nothing is written. Never retried, since after a failed sync the kernel
-    /// may take lost pages for clean and let the next sync succeed.
+    /// Stores the first fatal error and stops all writing. The write is never retried, because
+    /// after a failed fsync the kernel may mark the lost pages clean and let the next fsync
+    /// succeed.
     pub fn fail(&self, error: WalError) {
         {
             let mut state = self.state.lock();
@@ -72,7 +77,7 @@ impl Shared {
         (self.notify)();
     }
 
-    /// Runs a sync and measures it.
+    /// Runs `sync` and records its duration.
     pub fn timed<T>(&self, sync: impl FnOnce() -> T) -> T {
         let start = (self.options.clock_micros)();
         self.syncs
@@ -131,7 +136,8 @@ impl Shared {
     }
 }
 
-/// How long syncs took. Written by one thread at a time, read by any; the fields need not agree with each other.
+/// Fsync latency statistics. One thread writes them at a time. Readers may see fields from
+/// different updates.
 #[derive(Default)]
 pub struct Syncs {
     pending_since: AtomicU64,
@@ -154,7 +160,7 @@ pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.log"))
 }
 
-/// The numbers of the segments among the names of a folder, ascending.
+/// Returns the numbers of the segment files in `names`, in ascending order.
 pub fn segment_numbers(names: &[String]) -> Vec<u64> {
     let segments = names.iter().filter_map(|name| number_in(name, ".log"));
     let mut numbers: Vec<u64> = segments.collect();
@@ -162,17 +168,17 @@ pub fn segment_numbers(names: &[String]) -> Vec<u64> {
     numbers
 }
 
-/// `<number>.spare`: a prepared file of full length.
+/// `<number>.spare`: a preallocated file that is ready to become a segment.
 pub fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.spare"))
 }
 
-/// `<number>.tmp`: a file that is being prepared.
+/// `<number>.tmp`: a spare file that is still being preallocated.
 pub fn temporary_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.tmp"))
 }
 
-/// The number in a name of ours.
+/// Returns the number in a WAL file name with the given suffix, or `None` for any other name.
 pub fn number_in(name: &str, suffix: &str) -> Option<u64> {
     let digits = name.strip_suffix(suffix)?;
     (digits.len() == 16)

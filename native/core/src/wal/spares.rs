@@ -1,8 +1,10 @@
-//! Prepares the next segment before it is needed, and recycles those that nobody needs.
+//! Preallocates *spare* files that become the next segments, and recycles or deletes obsolete
+//! segments.
 //!
-//! A file is written with zeros and synced before frames go into it, so that a frame's sync has no metadata to commit,
-//! and no append can meet a full disk. A recycled file keeps its old bytes: they never validate, since frames carry the
-//! segment's number and the salt of the opening.
+//! A new file is filled with zeros and synced before it holds frames. A frame's fsync then has no
+//! metadata to commit, and an append cannot run out of disk space. A recycled file keeps its old
+//! bytes. They are never mistaken for valid frames, because each frame carries the segment's number
+//! and the current salt.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -14,38 +16,43 @@ use super::shared::{Shared, spare_path, temporary_path};
 use super::state::{Segment, Spare};
 use crate::sys::{self, File, Open, PIECE_BYTES, Shrinking};
 
-/// Numbers the prepared files.
+/// Creates, recycles and deletes segment files in small steps.
 pub struct Spares {
-    /// Of the last one; never used twice in a life, so that a removed name cannot meet a new one.
+    /// Number of the last spare file. Numbers are not reused while the WAL is open, so a new file
+    /// never takes the name of a deleted one.
     number: u64,
     shrinking: Shrinking<Arc<dyn File>>,
     preparing: Option<Preparing>,
-    /// How often the length of the next one was halved, since there was no space for it.
+    /// How many times the size of the next spare was halved because the disk had no space for it.
     halved: u32,
 }
 
-/// While one waits for the next rotation, a segment that nobody needs any more is kept as another: a log that grows and is cut
-/// at the same pace then goes round among the same files, and zeroes and removes none.
+/// One spare is ready for the next rotation, and one more slot receives a recycled segment. A WAL
+/// that is compacted as fast as it grows then reuses the same files, and never zeroes or deletes
+/// one.
 pub const SPARES_KEPT: usize = 2;
 
-/// Where a disk has no space for a segment when the log is opened, one as short will do: for votes, and for some records.
+/// Size of the fallback segment for a disk that has no space for a normal one. It holds votes and a
+/// few records.
 const SHORT_BYTES: u64 = 128 * 1024;
 
-/// Where there is no space for a whole segment, half of it will do, and half of that, down to here.
+/// If a full-size segment does not fit on the disk, its size is halved repeatedly, down to this
+/// limit.
 const HALVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
-/// What becomes a spare. Its name is the last that was given.
+/// A spare file that is still being filled with zeros. Its name has the number
+/// `Preallocator::last_number`.
 struct Preparing {
     path: PathBuf,
     file: Arc<dyn File>,
-    /// That it is going to have.
+    /// The target size.
     bytes: u64,
-    /// That were written and synced.
+    /// Number of bytes that are already zeroed and synced.
     zeros: u64,
 }
 
 impl Spares {
-    /// Files are numbered from `number + 1` on.
+    /// New files are numbered starting at `highest_number + 1`.
     pub fn after(number: u64) -> Spares {
         Spares {
             number,
@@ -55,13 +62,15 @@ impl Spares {
         }
     }
 
-    /// Is a file prepared or given back piece by piece? Then the disk is to have a rest between them.
+    /// Returns true while a file is being zeroed or shrunk chunk by chunk. The thread sleeps
+    /// between chunks to throttle the I/O.
     pub fn is_amid(&self) -> bool {
         self.preparing.is_some() || !self.shrinking.is_empty()
     }
 
-    /// Recycles or removes one old segment; or prepares a piece of a spare if there is none; or gives a piece of a removed file back.
-    /// False: nothing to do, or no space.
+    /// Performs the first of these steps that applies: recycle or delete a retired segment; zero
+    /// one chunk of a new spare; shrink a deleted file by one chunk. Returns false if there is no
+    /// work or no disk space.
     pub fn turn(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, spares, full) = {
             let mut state = shared.state.lock();
@@ -83,14 +92,18 @@ impl Spares {
                 }
                 recycled => recycled.map(|()| true),
             },
-            None if spares == 0 || full => self.prepare(shared), // there may be a short one
+            // After a full disk, the existing spare may be a small one, so prepare a normal one
+            // too.
+            None if spares == 0 || full => self.prepare(shared),
             None => Ok(self.shrinking.give_back()),
         }
     }
 
-    /// Everything here that holds no record goes back to the disk, but for a short segment: votes must go on.
+    /// Deletes all files that hold no records, except one small spare, so that votes can still be
+    /// persisted. Returns false if there was nothing to delete.
     ///
-    /// The store comes first, since the log can be cut only behind what the store has written. False: there is nothing to give.
+    /// The store has priority for disk space, because the log can only be compacted up to the index
+    /// that the store has flushed.
     fn yield_space(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, mut given) = {
             let mut state = shared.state.lock();
@@ -127,7 +140,8 @@ impl Spares {
         let bytes = segment.bytes.load(Ordering::Relaxed);
         let next = shared.state.lock().next_segment_bytes(&shared.options);
         let fits = (next..=shared.options.segment_bytes).contains(&bytes);
-        // A reader that still holds the file must not see it change. No new one can come: the log has forgotten it.
+        // A file must not be reused while a reader still holds it. No new reader can appear,
+        // because the segment is no longer in `State::segments`.
         let free = Arc::strong_count(segment) == 1;
         if !(wanted && fits && free) {
             shared
@@ -145,7 +159,8 @@ impl Spares {
             .fs
             .rename(&segment.path, &path)
             .map_err(WalError::io("rename", &segment.path))?;
-        // Before its bytes change: or a crash could leave them under the old name as well as under a new one.
+        // Sync the rename before the file is overwritten. Otherwise a crash could leave the new
+        // contents under the old segment's name.
         shared
             .fs
             .sync_dir(&shared.dir)
@@ -155,7 +170,8 @@ impl Spares {
         Ok(())
     }
 
-    /// A piece of it. False if there is no space: `disk_full` says so until it succeeds.
+    /// Zeroes one chunk of the next spare, creating the file first if necessary. Returns false if
+    /// the disk is full; `disk_full` then stays set until a spare is ready.
     fn prepare(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let prepared = match self.preparing.take() {
             None => {
@@ -189,7 +205,8 @@ impl Spares {
         }
     }
 
-    /// As long as the next one should be; or shorter, but long enough for what is on its way when the disk is found to be full.
+    /// Returns the size of the next spare: the preferred size divided by two for each of
+    /// `halvings`, but large enough for the next queued write.
     fn next_bytes(&self, shared: &Shared) -> u64 {
         let state = shared.state.lock();
         let wanted = state.next_segment_bytes(&shared.options);
@@ -197,7 +214,8 @@ impl Spares {
         (wanted >> self.halved.min(16)).max(least).min(wanted)
     }
 
-    /// A short one, at once, for a disk that has no space for more. False: not even for that.
+    /// Prepares a small spare in a single call, for a disk that has no space for a normal one.
+    /// Returns false if no spare was created.
     pub fn prepare_short(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let needed = shared.state.lock().needed_bytes();
         let bytes = SHORT_BYTES.max(2 * needed);
@@ -211,17 +229,17 @@ impl Spares {
             prepared = prepared.and_then(Preparing::go_on);
         }
         let done = prepared.and_then(|preparing| self.finish(shared, preparing));
-        shared.state.lock().disk_full = true; // for all but this
+        shared.state.lock().disk_full = true; // the disk still has no space for a normal segment
         match done {
             Err(error) if error.is_full() => self.clear_away(shared).map(|()| false),
             done => done.map(|()| true),
         }
     }
 
-    /// What there was no space for.
+    /// Deletes the partial file after its preallocation failed.
     fn clear_away(&self, shared: &Shared) -> Result<(), WalError> {
         match remove_if_there(shared, &temporary_path(&shared.dir, self.number)) {
-            Err(error) if error.is_full() => Ok(()), // goes at the next opening
+            Err(error) if error.is_full() => Ok(()), // the next `open` deletes it
             removed => removed,
         }
     }
@@ -264,7 +282,8 @@ impl Spares {
         Ok(())
     }
 
-    /// True: there may be space now.
+    /// Frees all deleted files that are still being shrunk, and returns true so that the caller
+    /// retries. If there are none, sets `disk_full` and returns false.
     fn meet_full_disk(&mut self, shared: &Shared) -> bool {
         if !self.shrinking.is_empty() {
             self.shrinking.keep_newest(0);
@@ -277,7 +296,7 @@ impl Spares {
         false
     }
 
-    /// The log ends: nobody needs what is not ready.
+    /// Deletes the spare that is being prepared, if any.
     pub fn abandon(&mut self, shared: &Shared) -> Result<(), WalError> {
         match self.preparing.take() {
             Some(preparing) => remove_if_there(shared, &preparing.path),
@@ -309,7 +328,7 @@ fn remove_if_there(shared: &Shared, path: &Path) -> Result<(), WalError> {
 }
 
 impl Preparing {
-    /// One piece more.
+    /// Writes and syncs the next chunk of zeros.
     fn go_on(mut self) -> Result<Preparing, WalError> {
         debug_assert!(self.zeros < self.bytes);
         let zeros = vec![0; PIECE_BYTES.min(self.bytes - self.zeros) as usize];

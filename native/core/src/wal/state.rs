@@ -1,6 +1,7 @@
-//! What the log's threads share under one lock: groups, the queue, segments, and what has gone wrong.
+//! The mutable state that the WAL's threads share under one lock: groups, the submission queue,
+//! segments and errors.
 //!
-//! The lock is held for bookkeeping only, never across a system call or a copy of records.
+//! The lock is held only for bookkeeping, never during a system call or while records are copied.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -18,19 +19,19 @@ use crate::sys::File;
 pub struct Segment {
     pub number: u64,
     pub path: PathBuf,
-    /// Reads; also writes, unless the writer has a handle of its own for direct I/O.
+    /// Used for reads. Also used for writes, unless the writer has its own handle for direct I/O.
     pub file: Arc<dyn File>,
     /// Length of the file.
     pub bytes: AtomicU64,
 }
 
-/// A segment and what it holds.
+/// A segment with a summary of its records.
 pub struct SegmentEntry {
     pub segment: Arc<Segment>,
     pub contents: Contents,
 }
 
-/// The records that were ever written into a segment, superseded ones included.
+/// A summary of all records that were written to a segment, including overwritten ones.
 #[derive(Default)]
 pub struct Contents {
     /// Highest index of each group.
@@ -46,7 +47,8 @@ impl Contents {
     }
 }
 
-/// A prepared file: zeros, or the bytes of an earlier life.
+/// A preallocated file that can become a segment. It contains zeros, or stale bytes if it was
+/// recycled.
 pub struct Spare {
     pub path: PathBuf,
     pub file: Arc<dyn File>,
@@ -54,7 +56,7 @@ pub struct Spare {
     pub bytes: u64,
 }
 
-/// Facts of a queued record that its publication needs.
+/// The identity of a queued record, and its position in `Submission::bytes`.
 pub struct QueuedRecord {
     pub group: u32,
     pub index: u64,
@@ -62,34 +64,35 @@ pub struct QueuedRecord {
     pub length: u32,
 }
 
-/// See `rebase`.
+/// A base that is not durable yet. See `rebase.rs`.
 #[derive(Clone, Copy)]
 pub struct QueuedBase {
     pub group: u32,
     pub base: Base,
-    /// The entries behind it stay.
+    /// True if the entries after the base are kept.
     pub keeps: bool,
 }
 
-/// A submission on its way to the disk.
+/// A queued batch, base or group removal that is not fully durable yet.
 pub struct Queued {
     pub ticket: u64,
     pub bytes: Arc<Vec<u8>>,
-    /// Comes before the records.
+    /// Applied before the records.
     pub base: Option<QueuedBase>,
-    /// See `forget`.
+    /// Set if this submission removes a group. See `Wal::remove_group`.
     pub gone: Option<u32>,
     pub records: Vec<QueuedRecord>,
-    /// Serial number of the first record.
+    /// Serial number of the first record. Serial numbers count all records submitted since the WAL
+    /// was opened.
     pub first_serial: u64,
-    /// Records that are durable already: a large submission takes several frames.
+    /// Number of records that are already durable. A large submission spans several frames.
     pub done: usize,
-    /// (group, commit), in order, with the last record.
+    /// (group, commit index) pairs. They are written in the same frame as the last record.
     pub commits: Vec<(u32, u64)>,
     pub confs: Vec<(u32, u64, Arc<[u8]>)>,
 }
 
-/// A submission's records in memory.
+/// The records of one submission, cached in memory.
 pub struct Resident {
     pub ticket: u64,
     pub bytes: Arc<Vec<u8>>,
@@ -97,60 +100,64 @@ pub struct Resident {
     pub groups: Vec<u32>,
 }
 
-/// (index, term) of each group behind which its log begins.
+/// The (index, term) of each group's last compacted entry.
 pub type Compaction = BTreeMap<u32, (u64, u64)>;
 
-/// How the log ends.
+/// The shutdown mode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Closing {
-    /// What is queued is still written.
+    /// Write the queued submissions, then stop.
     Drain,
-    /// Nothing is written any more.
+    /// Stop without writing them.
     Abandon,
 }
 
 #[derive(Default)]
 pub struct State {
     pub groups: BTreeMap<u32, Group>,
-    /// The sum of their `conf_item_bytes`: each turn of the writer asks for it, however many groups there are.
+    /// The sum of all groups' `conf_item_bytes`. It is cached because the writer needs it in every
+    /// step.
     pub conf_items_bytes: usize,
     pub queue: VecDeque<Queued>,
-    /// Groups whose term or vote goes into the next frame.
+    /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
     pub urgent: Vec<u32>,
     pub queued_bytes: usize,
-    /// The last ticket given out.
+    /// The last assigned WAL sequence number.
     pub ticket: u64,
     pub durable: u64,
     pub durable_votes: u64,
-    /// Serial number of the last record accepted.
+    /// Serial number of the last submitted record.
     pub serial: u64,
     pub segments: BTreeMap<u64, SegmentEntry>,
-    /// Bytes behind the last frame that recovery found: cut off when the next segment begins.
+    /// Bytes after the last recovered frame. They are truncated at the next rotation.
     pub unused: u64,
     pub retired: VecDeque<Arc<Segment>>,
     pub spares: Vec<Spare>,
-    /// Threads only: the writer waits for one.
+    /// True while the writer thread waits for a spare.
     pub spare_wanted: bool,
     pub resident: VecDeque<Resident>,
     pub resident_bytes: usize,
-    /// The store has no space: it gets that of the spares, and none are prepared.
+    /// True while the store is out of disk space. Normal spares are then deleted, and no new ones
+    /// are prepared.
     pub yields: bool,
-    /// No segment can be prepared for lack of space.
+    /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
-    /// The last write into a segment met a shortage.
+    /// True if the last write to a segment failed from resource exhaustion.
     pub write_refused: bool,
     pub failure: Option<WalError>,
     pub closing: Option<Closing>,
-    /// Items that raise what recovery reads to what the next checkpoint says.
+    /// Encoded items that are written at the start of the next checkpoint after a repair. They
+    /// bring the replayed state up to the salvaged state, so that the checkpoint does not
+    /// contradict the preceding frames.
     pub restated: Vec<u8>,
-    /// `truncate` was called since the writer looked.
+    /// True if `Wal::compact` was called since the writer last checked for segments to release.
     pub release_asked: bool,
-    /// Threads only: the writer has ended, so no spare is needed any more.
+    /// True once the writer thread has exited. The preallocator thread then exits too.
     pub writer_ended: bool,
 }
 
 impl State {
-    /// Whether anything may be submitted.
+    /// Returns an error if the WAL has failed or is closing.
     pub fn check_open(&self) -> Result<(), WalError> {
         match &self.failure {
             Some(failure) => Err(failure.clone()),
@@ -159,9 +166,9 @@ impl State {
         }
     }
 
-    /// Number of the first segment that is needed when those at the front whose entries nobody wants are gone.
-    /// `newest` is needed in any case, and so are those of a group whose log is about to begin anew: until then, recovery
-    /// counts on what it is.
+    /// Returns the number of the oldest segment that must be kept, at most `active_segment`. A
+    /// segment must be kept if it has unreleased entries, or entries of a group with a queued base.
+    /// Recovery needs that group's old log until the base is durable.
     pub fn oldest_needed(&self, newest: u64) -> u64 {
         let wanted = |entry: &SegmentEntry| {
             entry.contents.last.iter().any(|(group, last)| {
@@ -175,19 +182,19 @@ impl State {
             .map_or(newest, |(number, _)| *number)
     }
 
-    /// Another number as soon as something is no longer needed, or something that waited is durable.
+    /// Returns a value that changes whenever entries are released or a submission becomes durable.
     pub fn needs(&self) -> u64 {
         let wanted = self.groups.values().map(|group| group.wanted);
         self.durable + wanted.sum::<u64>()
     }
 
-    /// Whether a replacement, or a new beginning, of a group's log is on its way to the disk.
+    /// Returns true if any group has an overwrite or a base that is queued but not durable.
     pub fn is_replacing(&self) -> bool {
         let mut groups = self.groups.values();
         groups.any(|group| group.is_replacing(self.durable))
     }
 
-    /// True if a checkpoint in segment `newest` would free a segment.
+    /// Returns true if writing a checkpoint would release at least one segment.
     pub fn can_release(&self, newest: u64) -> bool {
         self.segments
             .keys()
@@ -195,7 +202,7 @@ impl State {
             .is_some_and(|first| *first < self.oldest_needed(newest))
     }
 
-    /// The highest (index, term) of each group in segments before `oldest`: what goes with them.
+    /// Returns each group's compaction point after the segments before `oldest` are deleted.
     pub fn compaction(&self, oldest: u64) -> Compaction {
         let gone: Vec<_> = self.segments.range(..oldest).collect();
         let compacted = self.groups.iter().map(|(number, group)| {
@@ -207,12 +214,12 @@ impl State {
         compacted.collect()
     }
 
-    /// The items of a checkpoint: the durable state of every group.
+    /// Encodes the items of a checkpoint, which hold the durable state of every group.
     pub fn checkpoint(&self, oldest: u64, compaction: &Compaction) -> Vec<u8> {
         assert_eq!(
             self.conf_items_bytes,
             self.count_conf_items(),
-            "configurations that were not expected"
+            "conf_items_bytes must equal the sum over all groups"
         );
         let mut bytes = Vec::with_capacity(self.checkpoint_bytes());
         bytes.extend_from_slice(&self.restated);
@@ -235,7 +242,7 @@ impl State {
         bytes
     }
 
-    /// At least the size of a checkpoint frame now.
+    /// Returns an upper bound for the size of a checkpoint frame.
     pub fn checkpoint_bytes(&self) -> usize {
         let groups = self.groups.len() * items::GROUP_BYTES + self.conf_items_bytes;
         FRAME_OVERHEAD_BYTES + self.restated.len() + items::OLDEST_BYTES + groups
@@ -248,7 +255,7 @@ impl State {
             .sum()
     }
 
-    /// The next checkpoint is to have room for a configuration of so many bytes.
+    /// Reserves space in future checkpoints for a configuration of `conf_bytes`.
     pub fn expect_conf(&mut self, number: u32, conf_bytes: usize) {
         let group = self.groups.entry(number).or_default();
         let more = items::conf_bytes(conf_bytes).saturating_sub(group.conf_item_bytes);
@@ -256,11 +263,12 @@ impl State {
         self.conf_items_bytes += more;
     }
 
-    /// A checkpoint with `oldest` and `compaction` is durable: older segments are leftovers.
+    /// Compacts the groups and retires the segments before `oldest`. Called once the corresponding
+    /// checkpoint is durable.
     pub fn release(&mut self, oldest: u64, compaction: &Compaction) {
         for (number, compacted) in compaction {
             let group = self.groups.get_mut(number);
-            let group = group.expect("only the writer removes groups");
+            let group = group.expect("only the writer removes groups, so the group must exist");
             group.compact(compacted.0);
             group.written.compacted = *compacted;
         }
@@ -270,8 +278,8 @@ impl State {
             .extend(gone.into_values().map(|entry| entry.segment));
     }
 
-    /// Takes the oldest durable records out of memory until `tail_bytes` suffice. Drop the result without the lock:
-    /// freeing megabytes takes longer than all the rest.
+    /// Evicts the oldest durable batches until the cache fits in `tail_bytes`. The caller should
+    /// drop the result after releasing the lock, because freeing large buffers is slow.
     pub fn evict(&mut self, tail_bytes: usize) -> Vec<Resident> {
         let mut evicted = Vec::new();
         while self.resident_bytes > tail_bytes {
@@ -279,7 +287,7 @@ impl State {
                 Some(oldest) if oldest.ticket <= self.durable => {}
                 _ => break,
             }
-            let oldest = self.resident.pop_front().expect("just seen");
+            let oldest = self.resident.pop_front().expect("the front element was just checked");
             for group in &oldest.groups {
                 if let Some(group) = self.groups.get_mut(group) {
                     group.evict(oldest.last_serial);
@@ -291,7 +299,7 @@ impl State {
         evicted
     }
 
-    /// Length of the segment that is prepared next.
+    /// Returns the preferred size of the next segment. See `WalOptions::segment_bytes_first`.
     pub fn next_segment_bytes(&self, options: &WalOptions) -> u64 {
         let Some(first) = options.segment_bytes_first else {
             return options.segment_bytes;
@@ -307,7 +315,8 @@ impl State {
         wanted.next_power_of_two().min(options.segment_bytes)
     }
 
-    /// So long must a segment be that is to take what waits next, behind its checkpoint; whole pages.
+    /// Returns the minimum size of a new segment that can hold the next queued write, rounded up to
+    /// whole pages.
     pub fn needed_bytes(&self) -> u64 {
         let first = self.queue.front().map_or(0, |queued| {
             let record = queued.records.get(queued.done);
@@ -320,7 +329,8 @@ impl State {
                 + items::BASE_BYTES
                 + items::GONE_BYTES
         });
-        // The checkpoint at its beginning, the one that there is always room for, a mark, the seal, and the frame itself.
+        // Space for the first checkpoint, the reserved checkpoint, a mark frame, the seal and the
+        // next frame.
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES
@@ -329,7 +339,7 @@ impl State {
         bytes.next_multiple_of(PAGE_BYTES) as u64
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all segment files, including retired and spare ones.
     pub fn bytes(&self) -> u64 {
         let segments = self
             .segments

@@ -1,4 +1,4 @@
-//! The entrance: a batch is checked as a whole, then accepted as a whole.
+//! Validates and queues submitted batches. A batch is accepted or rejected as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,19 @@ use super::types::{Batch, HardState};
 use super::{forget, items};
 use crate::record;
 
-/// The last (index, term) of each group that the batch touches, as if it were accepted.
+/// The (index, term) of the last entry of each group in a batch, assuming that the batch is
+/// accepted.
 pub type Ends = BTreeMap<u32, (u64, u64)>;
 
-/// What stands in a batch, before the lock is taken.
+/// A batch with its record boundaries. Parsing is done before the state lock is taken.
 pub struct Parsed {
     records: Vec<QueuedRecord>,
     terms: Vec<u64>,
     batch: Batch,
 }
 
-/// Finds the records. Their checksums are the submitter's: it has sealed or inspected these bytes.
+/// Splits a batch into records. Checksums are not verified, because the caller has already sealed
+/// or verified the records.
 pub fn parse(batch: Batch) -> Result<Parsed, WalError> {
     let mut records = Vec::new();
     let mut terms = Vec::new();
@@ -28,7 +30,7 @@ pub fn parse(batch: Batch) -> Result<Parsed, WalError> {
         let view = parsed.map_err(|_| WalError::Invalid {
             group: 0,
             index: 0,
-            reason: "its records are malformed",
+            reason: "the records are malformed",
         })?;
         let header = view.header();
         let length = view.bytes().len() as u32;
@@ -48,7 +50,7 @@ pub fn parse(batch: Batch) -> Result<Parsed, WalError> {
     })
 }
 
-/// Of several hard states or configurations of a group the last one counts.
+/// Keeps only the last hard state and the last configuration of each group.
 fn latest_only(batch: Batch) -> Batch {
     let hard_states: BTreeMap<u32, HardState> = batch.hard_states.into_iter().collect();
     let confs = batch
@@ -66,7 +68,8 @@ fn latest_only(batch: Batch) -> Batch {
     }
 }
 
-/// Checks and queues. Returns the ticket; that of the last batch if this one is empty.
+/// Validates and queues a batch, and returns its WAL sequence number. For an empty batch, returns
+/// the last assigned number.
 pub fn accept(state: &mut State, parsed: Parsed, segment_bytes: u64) -> Result<u64, WalError> {
     let Parsed {
         records,
@@ -100,7 +103,7 @@ pub fn accept(state: &mut State, parsed: Parsed, segment_bytes: u64) -> Result<u
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
         let known = state.groups.entry(group).or_default();
-        // Its submitter may not know yet that the log has begun anew.
+        // The caller may have built this hard state before it learned of a new base.
         hard_state.commit = hard_state.commit.max(known.base_index);
         let submitted = &mut known.submitted;
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
@@ -167,22 +170,22 @@ fn check_records(
             })
         };
         if u64::from(length) > segment_bytes / 2 {
-            return refuse("a record takes more than half a segment");
+            return refuse("a record is larger than half a segment");
         }
         if index == 0 {
-            return refuse("indexes begin at 1");
+            return refuse("the entry index must be at least 1");
         }
         let before = match (ends.get(&group), state.groups.get(&group)) {
             (Some(&(last, term)), _) if index == last + 1 => Some(term),
-            (Some(_), _) => return refuse("its records are not consecutive"),
+            (Some(_), _) => return refuse("the record indexes are not consecutive"),
             (None, Some(group)) if index <= group.wanted => None,
             (None, Some(group)) => group.term_at(index - 1),
             (None, None) => (index == 1).then_some(0),
         };
         match before {
-            None => return refuse("it leaves a gap, or replaces truncated entries"),
+            None => return refuse("the first record leaves a gap or overwrites compacted entries"),
             Some(before) if before > term => {
-                return refuse("its term is older than the entry before");
+                return refuse("the entry's term is lower than that of the previous entry");
             }
             Some(_) => ends.insert(group, (index, term)),
         };
@@ -204,11 +207,11 @@ fn check_hard_states(
             .or(known.map(|group| group.last_index()))
             .unwrap_or(0);
         let reason = if next.term < before.term {
-            "its term goes back"
+            "the term decreases"
         } else if next.term == before.term && before.vote != 0 && next.vote != before.vote {
-            "it changes the vote of a term"
+            "the vote changes within a term"
         } else if next.commit > last {
-            "it commits an entry that does not exist"
+            "the commit index is beyond the last entry"
         } else {
             continue;
         };
@@ -221,7 +224,8 @@ fn check_hard_states(
     Ok(())
 }
 
-/// Bounds the checkpoint, so that every segment has room for one at its start, one more for a release, and a record.
+/// Rejects a batch that would make a checkpoint larger than an eighth of a segment. Every segment
+/// must fit its first checkpoint, a second one that releases old segments, and a record.
 pub fn check_checkpoint(
     state: &State,
     batch: &Batch,
@@ -253,7 +257,7 @@ pub fn check_checkpoint(
             .first()
             .copied()
             .or(batch.confs.first().map(|(g, ..)| *g));
-        let reason = "the state of all groups takes more than an eighth of a segment";
+        let reason = "a checkpoint of all groups would be larger than an eighth of a segment";
         return Err(WalError::Invalid {
             group: group.unwrap_or(0),
             index: 0,

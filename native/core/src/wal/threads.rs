@@ -1,4 +1,5 @@
-//! The two threads of a log: one writes, one prepares segments. Each runs the turns that `Wal::step` runs by hand.
+//! The WAL's two background threads: the writer and the preallocator. Without threads, `Wal::step`
+//! runs the same steps.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use super::state::Closing;
 use super::vigil::Vigil;
 use super::writer::Turn;
 
-/// After so long without work the last frame is covered by a mark.
+/// After this much idle time, the writer appends a mark frame.
 const IDLE: Duration = Duration::from_millis(50);
-/// Between two pieces of a file that is prepared or given back, while nobody waits for it.
+/// The pause between two chunks when a file is zeroed or shrunk, unless the writer is waiting for a
+/// spare.
 const REST: Duration = Duration::from_millis(6);
-/// While the disk is full, so often is space looked for.
+/// The retry interval while the disk is full.
 const FULL_RETRY: Duration = Duration::from_millis(250);
 
 pub fn spawn(shared: &Arc<Shared>) -> Result<Vec<JoinHandle<()>>, WalError> {
@@ -48,7 +50,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_default()
 }
 
-/// While one sync runs, the next batch gathers in the queue: group commit needs no timer.
+/// The writer's main loop. Submissions accumulate in the queue during each fsync, so group commit
+/// needs no timer.
 fn write(shared: &Shared) -> Result<(), WalError> {
     let mut idle = false;
     let mut vigil = Vigil::new(shared.options.poll);

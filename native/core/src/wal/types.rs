@@ -1,4 +1,4 @@
-//! What goes into the log and what comes out: options, batches, recovered groups, status.
+//! The WAL's public types: options, batches, recovered state and status.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -7,36 +7,46 @@ use std::time::Duration;
 
 use super::WalError;
 
-/// Where a log page starts; segments are whole pages.
+/// The size of a segment is a multiple of this page size.
 pub(super) const PAGE_BYTES: usize = 4096;
 
-/// Limits and modes of a log. Every field is the caller's choice; nothing is corrected.
+/// The WAL's configuration. Invalid values are rejected, not adjusted.
 #[derive(Clone)]
 pub struct WalOptions {
-    /// Length of a segment file: whole pages of 4096 bytes, at most 1 GiB. A record may take half of it, so 16 MiB and
-    /// more hold every legal record. May differ from one opening to the next.
+    /// The maximum size of a segment file: a multiple of 4096, at most 1 GiB. A record may take
+    /// half a segment, so 16 MiB is enough for any valid record. The value may change between
+    /// restarts.
     pub segment_bytes: u64,
-    /// Not None: the first segment is so long, and each new one about as long as all together, up to `segment_bytes`; so a small log
-    /// takes little of the disk. Longer where a record needs it.
+    /// If set, the first segment has this size, and each new segment is about as large as all
+    /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
+    /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
-    /// So much of the log does not count for that. A log that is cut often stays in short segments, and opening reads little.
+    /// Only the WAL's size above this threshold makes new segments grow. A WAL that is compacted
+    /// often keeps small segments, and opens quickly.
     pub short_log_bytes: u64,
-    /// Records kept in memory for replication and apply, in bytes; what is not yet durable is kept beyond it.
+    /// Size of the cache of recent records, which serves replication and apply. Records that are
+    /// not durable yet are kept even above this limit.
     pub tail_bytes: usize,
-    /// A frame takes no further record beyond this, so that a vote never waits for more than one such write.
+    /// No further record is added to a frame beyond this size. It bounds the time that a vote waits
+    /// for the write in progress.
     pub frame_bytes_max: usize,
-    /// True: own threads write and prepare segments. False: nothing happens but in `step`.
+    /// If true, background threads write frames and prepare segments. If false, the caller must
+    /// call `Wal::step`.
     pub threads: bool,
-    /// Write past the page cache where the file system can. Saves 20 to 40 µs of a lone small write.
+    /// Bypasses the page cache if the file system supports it. Saves 20 to 40 µs on a single small
+    /// write.
     pub direct_io: bool,
-    /// So long the writer looks for the next record before it sleeps, while records mostly come that soon.
+    /// How long the writer busy-polls before it sleeps, provided that most recent waits were
+    /// shorter than this.
     pub poll: Duration,
-    /// Random, and another one at each opening: bytes of earlier lives never validate under it.
+    /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a
+    /// recycled file are never taken for valid frames.
     pub salt: u64,
-    /// Not empty: a damaged log is opened with what stands before the damage, instead of being refused. The groups that it
-    /// may hold: they are reported as damaged, seen or not, and so are others that are seen. See `repair`.
+    /// If empty, a corrupted WAL fails to open. Otherwise it opens with the frames before the
+    /// corruption. The listed groups, and all other groups found in the WAL, are then reported as
+    /// damaged. See `repair.rs`.
     pub repair: Vec<u32>,
-    /// Monotonic clock in microseconds: measures syncs, decides nothing.
+    /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -45,12 +55,12 @@ impl WalOptions {
         let reason = if !self.segment_bytes.is_multiple_of(PAGE_BYTES as u64) {
             "segment_bytes must be a multiple of 4096"
         } else if self.segment_bytes < PAGE_BYTES as u64 || self.segment_bytes > 1 << 30 {
-            "segment_bytes must lie between 4096 and 1 GiB"
+            "segment_bytes must be between 4096 and 1 GiB"
         } else if self
             .segment_bytes_first
             .is_some_and(|first| first == 0 || !first.is_multiple_of(PAGE_BYTES as u64))
         {
-            "segment_bytes_first must be a multiple of 4096"
+            "segment_bytes_first must be a positive multiple of 4096"
         } else if self.frame_bytes_max == 0 {
             "frame_bytes_max must not be 0"
         } else {
@@ -60,7 +70,8 @@ impl WalOptions {
     }
 }
 
-/// Raft's own durable state of a group. `vote`: the id of a replica; 0: none.
+/// Raft's persistent state for one group. `vote` is a node id, or zero if the replica has not voted
+/// in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     pub term: u64,
@@ -68,89 +79,96 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// One submission. Empty parts are fine.
+/// One submission to the WAL. Any field may be empty.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// (group, state). Term and vote become durable with the next frame, ahead of records that wait; commit in order.
+    /// (group, hard state). The term and vote are written in the next frame, ahead of queued
+    /// records. The commit index is written in submission order.
     pub hard_states: Vec<(u32, HardState)>,
-    /// (group, index of the entry, ConfState): the latest one is kept.
+    /// (group, entry index, encoded `ConfState`). Only the latest configuration of each group is
+    /// kept.
     pub confs: Vec<(u32, u64, Vec<u8>)>,
-    /// Sealed records, one behind the other. Of each group they are consecutive; the first may lie within what the log
-    /// holds: then it and its successors replace what was there.
+    /// Concatenated sealed records. Each group's records must have consecutive indexes. If the
+    /// first index already exists in the log, that entry and all later ones are replaced.
     pub records: Vec<u8>,
 }
 
-/// An entry behind which a group's log begins anew: a snapshot holds it, and all before it.
+/// The last entry that a snapshot covers. The group's log starts after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Base {
     pub index: u64,
     pub term: u64,
-    /// Log time of that entry.
+    /// The entry's log time.
     pub time: u64,
-    /// First revision that the entry behind it may have.
+    /// The first revision that the next entry may use.
     pub next_revision: u64,
 }
 
-/// What damage may have taken from a group, as far as it can be told from what is left.
+/// An estimate of what a group has lost to corruption, based on the bytes that are still readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// Where the log was damaged, and how, for people.
+    /// A human-readable description of the location and kind of the corruption.
     pub description: String,
-    /// The highest index that anything shows, before the damage or behind it.
+    /// The highest index found, before or after the corruption.
     pub maybe_index: u64,
-    /// The highest term that anything shows, and the vote in it. The recovered hard state has at least these.
+    /// The highest term found. The recovered hard state has at least this term and its vote.
     pub maybe_term: u64,
     pub maybe_vote: u64,
-    /// Nothing that the group has promised can be beyond these numbers: something sound behind the damage repeats them. If
-    /// false, they are the least: entries or a vote beyond them may have been lost with all that has told of them.
+    /// True if the group cannot have acknowledged an entry or cast a vote beyond these values,
+    /// because intact frames after the corruption confirm them. If false, the values are only lower
+    /// bounds.
     pub known: bool,
 }
 
-/// What recovery found of a group.
+/// The recovered state of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     pub group: u32,
     pub hard_state: HardState,
-    /// Entries up to and including this are gone; 0 and 0 if none ever went.
+    /// Index of the last compacted entry. The index and term are zero if the log was never
+    /// compacted.
     pub compacted_index: u64,
     pub compacted_term: u64,
     pub last_index: u64,
-    /// (first index, term), of compacted_index + 1 to last_index.
+    /// (first index, term) of each run of retained entries with the same term.
     pub term_runs: Vec<(u64, u64)>,
-    /// Bytes of each whole record, of compacted_index + 1 to last_index.
+    /// The size of each retained record, from `compacted_index + 1` to `last_index`.
     pub sizes: Vec<u32>,
-    /// Log time of the last record; 0 if there never was one.
+    /// Log time of the last record. Zero if the group never had a record.
     pub last_time: u64,
-    /// First revision that the next record may have; 0 if there never was a record.
+    /// The first revision that the next record may use. Zero if the group never had a record.
     pub next_revision: u64,
-    /// The latest ConfState that was saved, and its index.
+    /// The index and bytes of the last saved `ConfState`.
     pub conf: Option<(u64, Vec<u8>)>,
-    /// Those of the log's own records behind it, with their indexes, ascending.
+    /// (index, `ConfState`) of the configuration entries after `conf`, in ascending order.
     pub conf_records: Vec<(u64, Vec<u8>)>,
-    /// The log was damaged, and nobody has called `Wal::set_repaired` since: it may lack what it has acknowledged.
+    /// Set after a corruption, until `Wal::set_repaired` is called. The log may lack entries that
+    /// the replica has acknowledged.
     pub damage: Option<Damage>,
 }
 
-/// What the log would hold of a group after a crash now, as far as completed syncs tell; a crash may leave more.
+/// The state of a group as of the last completed fsync. Recovery after a crash finds this state or
+/// a later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DurableGroup {
     pub hard_state: HardState,
-    /// First entry that is held; last_index + 1 if there is none.
+    /// The first retained entry, or `last_index + 1` if there is none.
     pub first_index: u64,
     pub last_index: u64,
     pub last_term: u64,
 }
 
-/// Answer of `Wal::read_tail`.
+/// The result of `Wal::read_tail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailRead {
     /// Whole records up to and including index `last` were appended.
     Read { last: u64 },
-    /// The first record asked for is not in memory, or does not exist.
+    /// The first requested record is not in memory, or does not exist.
     Missing,
 }
 
-/// Whole records of one group, in order, shared with the log. Iterate with `record::records_trusted`.
+/// Consecutive whole records of one group, in a buffer shared with the WAL. Iterate with
+/// `record::records_trusted`.
 #[derive(Clone)]
 pub struct Chunk {
     pub(super) bytes: Arc<Vec<u8>>,
@@ -171,18 +189,19 @@ impl fmt::Debug for Chunk {
     }
 }
 
-/// Upper bounds of the buckets of `WalStatus::sync_buckets`, in microseconds; a last bucket takes the rest.
+/// Upper bounds of the buckets of `WalStatus::sync_buckets`, in microseconds. One more bucket
+/// counts all slower syncs.
 pub const SYNC_BUCKET_MICROS: [u64; 16] = [
     64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536, 131_072, 262_144, 524_288,
     1_048_576, 2_097_152,
 ];
 
-/// The part of `WalStatus` that whoever submits looks at all the time, and how far the disk is.
+/// The durable sequence numbers, and the frequently polled fields of `WalStatus`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalProgress {
-    /// As `Wal::durable`.
+    /// See `Wal::durable_seq`.
     pub durable: u64,
-    /// As `Wal::durable_votes`.
+    /// See `Wal::durable_votes_seq`.
     pub durable_votes: u64,
     pub bytes: u64,
     pub queued_bytes: usize,
@@ -190,32 +209,34 @@ pub struct WalProgress {
     pub disk_full: bool,
 }
 
-/// The log at a moment.
+/// Sizes and statistics of the WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalStatus {
-    /// On disk, spare segments included.
+    /// Total size on disk, including spare files.
     pub bytes: u64,
     pub segments: usize,
     pub groups: Vec<GroupStatus>,
-    /// Submitted and not yet durable.
+    /// Record bytes that are submitted but not yet durable.
     pub queued_bytes: usize,
-    /// Held in memory, queued ones included.
+    /// Record bytes in memory, including queued ones.
     pub tail_bytes: usize,
     pub sync_count: u64,
-    /// Sum over all syncs.
+    /// Total duration of all syncs.
     pub sync_micros: u64,
-    /// Syncs that took at most `SYNC_BUCKET_MICROS[i]` and longer than the bucket before; not cumulative.
+    /// Bucket `i` counts the syncs that took at most `SYNC_BUCKET_MICROS[i]` and are in no earlier
+    /// bucket.
     pub sync_buckets: [u64; SYNC_BUCKET_MICROS.len() + 1],
-    /// Since the sync that runs now began; 0 if none runs.
+    /// Age of the sync in progress. Zero if there is none.
     pub sync_pending_micros: u64,
-    /// No segment can be prepared for lack of space. Refuse new writes while it lasts.
+    /// True if the WAL cannot prepare a segment or write a frame, usually because the disk is full.
+    /// The caller should reject new writes while it is set.
     pub disk_full: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     pub group: u32,
-    /// First entry that can be read; last_index + 1 if there is none.
+    /// The first readable entry, or `last_index + 1` if there is none.
     pub first_index: u64,
     pub last_index: u64,
 }

@@ -1,17 +1,22 @@
-//! A thread that looks for work a little longer before it sleeps. `ts/host/vigil.ts` does the same for the event loop, and says why.
+//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. `ts/host/vigil.ts`
+//! does the same for the event loop, and explains the rationale.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Waits that ended in time add one, others take `MISS` away: the thread polls while four in five do.
+/// A wait shorter than `max_duration` adds one to the score, and a longer one subtracts
+/// `MISS_PENALTY`. The thread therefore keeps polling while at least four in five waits are short.
 const TRUST_MAX: u8 = 16;
 const MISS: u8 = 4;
-/// If giving way took this long, another thread has had the processor. After a few times it is wanted for other work.
+/// A yield that takes this long means that another thread ran. After `PREEMPTIONS_MAX` such yields,
+/// polling stops, because other threads need the CPU.
 const DISPLACED: Duration = Duration::from_micros(50);
 const DISPLACEMENTS_MAX: u8 = 3;
-/// If giving way took this long, another thread computes without a pause. Then sleeping is quicker: the system prefers a thread that wakes up.
+/// A yield that takes this long means that a CPU-bound thread used a whole time slice. Sleeping
+/// then has lower latency, because the scheduler favors a thread that wakes up.
 const SLICE: Duration = Duration::from_millis(1);
-/// After that, so many waits are not polled for. The number doubles each time it happens, and decays while polling goes well.
+/// After a lost time slice, polling is skipped for a number of waits. That number doubles with each
+/// lost slice, and decays with each poll.
 const PAUSE_MIN: f32 = 8.0;
 const PAUSE_MAX: f32 = 4_096.0;
 const PAUSE_DECAY: f32 = 0.98;
@@ -21,12 +26,12 @@ pub struct Vigil {
     trust: u8,
     pause: f32,
     pause_left: u32,
-    /// Since when there is no work.
+    /// When the current wait began. `None` while the thread has work.
     since: Option<Instant>,
 }
 
 impl Vigil {
-    /// Polls for `longest` at most; zero: never.
+    /// Creates a poller that spins for at most `max_duration`. Zero disables polling.
     pub fn new(longest: Duration) -> Vigil {
         Vigil {
             longest,
@@ -37,7 +42,8 @@ impl Vigil {
         }
     }
 
-    /// There is no work. Returns when `has_come` says so, or when it is time to sleep: at once if work seldom comes in time.
+    /// Called when the thread is idle. Spins until `has_work` returns true or the thread should
+    /// sleep. Returns immediately if recent waits were mostly long.
     pub fn keep(&mut self, has_come: impl Fn() -> bool) {
         if self.longest.is_zero() || self.since.is_some() {
             return;
@@ -61,7 +67,7 @@ impl Vigil {
         }
     }
 
-    /// There is work.
+    /// Called when work arrives. Ends the current wait and updates the score.
     pub fn end(&mut self) {
         self.trust = match self.since.take() {
             None => self.trust,
@@ -77,7 +83,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether it looks for work at all.
+    /// Runs one short wait, and returns true if the poller polled during it.
     fn polls(vigil: &mut Vigil) -> bool {
         let looked = Cell::new(false);
         vigil.keep(|| {

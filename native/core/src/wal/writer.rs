@@ -1,13 +1,16 @@
-//! The one writer of segments: frames, marks, checkpoints. `rotate` has the step from one segment to the next.
+//! The WAL's single writer, which appends frames to the active segment. `rotate.rs` implements the
+//! switch to a new segment.
 //!
-//! SAFETY: at most one frame is written and not yet synced.
-//! Claim:   a frame that does not verify is a torn tail, unless a later frame exists: then it is damage.
-//! Why:     every write is followed by a sync, and nothing is written before that sync has succeeded. So any frame
-//!          after this one, however torn itself, proves that this one was durable.
-//! Rests:   a sync that fails is never repeated and nothing is written after it (`fail`). The seal is the one write
-//!          without a sync of its own, and no frame ever follows it in its file. A write that met a shortage is done again
-//!          from its beginning, at the same place: no sync has told anybody of it.
-//! Checked: tests/wal/crash.rs (a crash at every operation), tests/wal/damage.rs (every bit of a small log).
+//! SAFETY: at most one frame is written but not yet synced.
+//! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
+//! Why:     every write is followed by an fsync, and the next write starts only after that fsync
+//!          succeeds. So any later frame, even a torn one, proves that this frame was durable.
+//! Assumes: a failed fsync is never retried, and nothing is written after it (`Shared::fail`). The
+//!          seal is the only frame without its own fsync, and no frame follows it in its file. A
+//!          write that fails from resource exhaustion is retried at the same offset, which is safe
+//!          because it was never reported as durable.
+//! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/damage.rs (flips every bit
+//!          of a small log).
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -21,64 +24,71 @@ use super::shared::Shared;
 use super::state::{Segment, State};
 use crate::record;
 
-/// While the disk is full, so much of the last segment is for votes: who cannot write down a vote takes part in no election. A
-/// small segment keeps an eighth. Records that move leave it free at any time: the disk may be full before anybody has noticed.
+/// Space in the active segment that is reserved for votes while the disk is full, because a replica
+/// that cannot persist a vote cannot take part in elections. It is capped at an eighth of the
+/// segment. Rewrites never use it, because the disk may be full before that is detected.
 const KEPT_FOR_VOTES: usize = 32 * 1024;
 
-/// What a turn of the writer came to.
+/// The result of one `Writer::step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Something was written and synced.
+    /// The step wrote a frame or made other progress.
     Done,
-    /// Nothing is to be done.
+    /// There is no work.
     Idle,
-    /// Something waits for a spare segment.
+    /// A queued write is waiting for a spare segment or for disk space.
     Blocked,
 }
 
-/// The segment that frames go into.
+/// The segment to which frames are appended.
 pub struct Active {
     pub segment: Arc<Segment>,
     pub output: Output,
     pub salt: u64,
-    /// Where the next frame goes.
+    /// Offset of the next frame.
     pub offset: usize,
-    /// Where frames end.
+    /// Size of the file.
     pub bytes: usize,
-    /// True after recovery: this segment only waits to be sealed and cut off at `offset`.
+    /// True for the last segment from before the restart. It receives no more frames, and is sealed
+    /// and truncated at `offset` by the next rotation.
     pub recovered: bool,
 }
 
-/// Whether old segments are looked through for what keeps them from going.
+/// Controls when the writer rewrites live records from old segments. See `rewrite.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sweep {
-    /// Not before the next segment begins.
+    /// No rewrite is attempted until the next rotation, or until a full disk requires one.
     Done,
+    /// The next step attempts a rewrite.
     Due,
-    /// What waits in the queue comes first.
+    /// The last step was a rewrite, so queued submissions have priority in the next step.
     Paused,
 }
 
 pub struct Writer {
     pub active: Option<Active>,
-    /// Number of the last segment, 0 before the first.
+    /// Number of the newest segment. Zero if there is none yet.
     pub segment: u64,
-    /// Of the next frame.
+    /// Sequence number of the next frame.
     pub sequence: u64,
     /// Commit checksum of the last frame.
     pub previous: u32,
-    /// No frame covers the last one yet.
+    /// True if no later frame proves that the last frame is durable. A mark frame is then written
+    /// when the WAL is idle.
     pub uncovered: bool,
-    /// The last turn met a shortage.
+    /// True if the last step failed from resource exhaustion.
     pub refused: bool,
     pub sweep: Sweep,
-    /// `State::needs` when a full disk was last swept.
+    /// The value of `State::progress_marker` when a rewrite was last triggered by a full disk.
     pub swept: u64,
 }
 
 impl Writer {
-    /// Writes one frame if something waits; else frees segments; else, if `idle`, covers the last frame by a mark.
-    /// After a failure, nothing. A shortage is none: the next turn tries the same again.
+    /// Performs one step. In order of priority, it rewrites old records if that is due, writes
+    /// queued submissions, releases segments, or writes a mark frame if `idle` is set.
+    ///
+    /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
+    /// `Blocked`, and the next step retries.
     pub fn turn(&mut self, shared: &Shared, idle: bool) -> Result<Turn, WalError> {
         let turn = self.try_turn(shared, idle);
         let refused = turn.as_ref().is_err_and(WalError::is_full);
@@ -97,7 +107,8 @@ impl Writer {
             if state.failure.is_some() {
                 return Ok(Turn::Idle);
             }
-            // Room for a checkpoint stays free, so that a full disk can always be given back what nobody wants.
+            // Always leave space for a checkpoint, so that obsolete segments can be released even
+            // on a full disk.
             let reserve = state.checkpoint_bytes() + FRAME_OVERHEAD_BYTES;
             let room = self.room().saturating_sub(reserve);
             let kept = match state.disk_full && state.spares.is_empty() {
@@ -136,8 +147,9 @@ impl Writer {
         }
     }
 
-    /// Whether nothing else is to be done, so that records may move. On a full disk: nothing can be written, and no segment goes unless
-    /// they move. There that is due with every change, since no new segment begins with it.
+    /// Returns true if the writer has nothing more urgent to do than a rewrite. On a full disk,
+    /// that is the case when no frame fits and no segment can be released. No rotation can trigger
+    /// a rewrite then, so this method makes one due whenever `State::progress_marker` changes.
     fn may_sweep(&mut self, state: &State, gathered: &Gathered) -> bool {
         if !state.disk_full {
             return matches!(gathered, Gathered::Idle);
@@ -156,9 +168,10 @@ impl Writer {
         KEPT_FOR_VOTES.min(self.segment_bytes() / 8)
     }
 
-    /// While the disk is full, an eighth of the last segment is for records that move, so that old segments can go. But nothing of a
-    /// segment that is hardly used: a record may need half of it. And nothing while an entry is on its way that replaces another:
-    /// nothing moves before that is written.
+    /// Returns the space reserved for rewrites while the disk is full: an eighth of the active
+    /// segment. Nothing is reserved while at least half of the segment is free, because one record
+    /// may need half a segment. Nothing is reserved while an overwrite is queued either, because
+    /// rewriting cannot proceed until the overwrite is durable.
     fn kept_for_moving(&self, state: &State) -> usize {
         match self.room() < self.segment_bytes() / 2 && !state.is_replacing() {
             true => self.segment_bytes() / 8,
@@ -170,7 +183,7 @@ impl Writer {
         self.active.as_ref().map_or(0, |active| active.bytes)
     }
 
-    /// Bytes that frames may still take, the seal's aside.
+    /// Returns the free space in the active segment, excluding the space for the seal.
     fn room(&self) -> usize {
         match &self.active {
             Some(active) if !active.recovered => active
@@ -181,7 +194,7 @@ impl Writer {
     }
 
     fn write_batch(&mut self, shared: &Shared, frame: Frame) -> Result<Turn, WalError> {
-        let start = self.active.as_ref().expect("room means a segment").offset;
+        let start = self.active.as_ref().expect("a frame was built, so a segment must be active").offset;
         let parts: Vec<&[u8]> = frame
             .parts
             .iter()
@@ -199,7 +212,8 @@ impl Writer {
         Ok(Turn::Done)
     }
 
-    /// Writes some records again that keep the oldest segment from going. False: there are none, or it is not worth it.
+    /// Rewrites one batch of live records from the oldest needed segment. Returns false if there
+    /// are none, or if rewriting is not worthwhile.
     fn move_some(&mut self, shared: &Shared, reserve: usize) -> Result<bool, WalError> {
         let room = self.room().saturating_sub(reserve + self.kept_for_votes());
         let bytes_max = shared.options.frame_bytes_max;
@@ -210,9 +224,9 @@ impl Writer {
         let mut offset = 0;
         if !moving.is_empty() {
             let Ok(records) = moving.read() else {
-                return Ok(false); // whoever needs them finds out what is wrong
+                return Ok(false); // a later read of these entries reports the error
             };
-            let active = self.active.as_ref().expect("there is room");
+            let active = self.active.as_ref().expect("a rewrite was planned, so a segment must be active");
             offset = active.offset + FRAME_HEADER_BYTES;
             self.write_frame(shared, FrameKind::Moved, &[], &[&records], None)?;
         }
@@ -235,11 +249,11 @@ impl Writer {
         range: Option<(u32, u64, u64)>,
     ) -> Result<(), WalError> {
         let header = self.header(shared, kind, (items, records), range);
-        let active = self.active.as_mut().expect("frames need a segment");
+        let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
             .flat_map(|part| record::records_trusted(part));
-        let checksums = views.map(|view| view.expect("checked by submit").checksum());
+        let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
         let commit = layout::commit_checksum(&header, items, checksums);
         let trailer = layout::encode_trailer(commit);
         let mut parts = Vec::with_capacity(records.len() + 4);
@@ -286,7 +300,8 @@ impl Writer {
         header.encode()
     }
 
-    /// Frees segments by a checkpoint in the active one. False if there is nothing to free, or no room.
+    /// Releases obsolete segments by writing a checkpoint to the active segment. Returns false if
+    /// there are none, or if the checkpoint does not fit.
     fn release(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (oldest, compaction, items) = {
             let state = shared.state.lock();
