@@ -1,7 +1,9 @@
-//! Where in a group timers fall due next.
+//! An in-memory index of where a group's next keys expire.
 //!
-//! Timers are stored by key, so that a split parts them without a copy. Memory knows only stretches of them, and a time before which
-//! none of a stretch is due. It decides nothing: replicas differ in it, and after a start all timers are one stretch that is due.
+//! Timer rows are stored in key order, so a split divides them without copying. This index
+//! partitions the key range into spans, and holds a lower bound on the due times in each span. It
+//! only guides the search for expired keys and affects no result, so it may differ between
+//! replicas. After a restart, all timers form one span that is due immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -12,7 +14,7 @@ use super::overlay::{Overlay, Write};
 
 pub(super) type Key = Arc<[u8]>;
 
-/// Keys from `first` on that are less than `end`; empty: to the last of all.
+/// The keys in `[first, end)`, and a lower bound on their due times. An empty `end` is unbounded.
 pub(super) struct Stretch {
     pub(super) first: Key,
     pub(super) end: Key,
@@ -20,14 +22,15 @@ pub(super) struct Stretch {
 }
 
 pub(super) struct Agenda {
-    /// By first key. Each reaches to the next.
+    /// Maps each span's first key to its due time. A span ends where the next one begins.
     stretches: BTreeMap<Key, u64>,
     by_time: BTreeSet<(u64, Key)>,
-    /// The first timer of the open burst, of the closed one, and of the stretches that are taken.
+    /// The earliest due time in the open apply batch. The next two fields hold the same for the
+    /// closed apply batch and for the spans that are checked out.
     open: u64,
     closed: u64,
     taken: u64,
-    /// Timers that were set since the last search, and between the two before.
+    /// The number of timers set since the last search, and in the interval before that search.
     set_lately: [usize; 2],
 }
 
@@ -47,13 +50,13 @@ impl Agenda {
         agenda
     }
 
-    /// No timer is due before this log time.
+    /// Returns a log time before which no timer is due.
     pub(super) fn due_at(&self) -> u64 {
         let stored = self.by_time.first().map_or(NEVER, |(due, _)| *due);
         stored.min(self.open).min(self.closed).min(self.taken)
     }
 
-    /// The open burst has set these timers.
+    /// Accounts for timers that were just set in the open apply batch.
     pub(super) fn evaluated(&mut self, timers: &[Write]) {
         self.open = timers
             .iter()
@@ -64,7 +67,8 @@ impl Agenda {
         self.closed = std::mem::replace(&mut self.open, NEVER);
     }
 
-    /// The timers of the closed burst can be read. Returns `due_at`.
+    /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
+    /// `earliest_due()`.
     pub(super) fn written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
             self.note(timers.key(timer), timer.revision);
@@ -74,7 +78,8 @@ impl Agenda {
         self.due_at()
     }
 
-    /// The keys from `first` on have gone to another group, with their timers: their stretches are to be looked at once more.
+    /// Marks the spans from `first` on as due, because a split moved their timers to another group.
+    /// The next search finds these spans empty and drops them.
     pub(super) fn parted(&mut self, first: &[u8]) {
         let behind = self
             .stretches
@@ -86,14 +91,16 @@ impl Agenda {
         }
     }
 
-    /// A search begins. Returns how many timers keep coming from one to the next.
+    /// Called at the start of a search. Returns the sustained number of new timers per search: the
+    /// smaller count of the last two intervals.
     pub(super) fn take_inflow(&mut self) -> usize {
         let [last, before] = self.set_lately;
         self.set_lately = [0, last];
         last.min(before)
     }
 
-    /// A stretch that may have a timer which is due by `time`. Until it is given back, it counts only timers that are written meanwhile.
+    /// Checks out a span that may contain a timer due by `time`. Until `check_in`, the span's entry
+    /// tracks only newly written timers.
     pub(super) fn take(&mut self, time: u64) -> Option<Stretch> {
         let (due, first) = self
             .by_time
@@ -112,7 +119,9 @@ impl Agenda {
         Some(Stretch { first, end, due })
     }
 
-    /// What was found in a stretch: when its front is due, which joins the stretch before it, and stretches that follow.
+    /// Replaces a checked-out span with the result of scanning it. `new_spans` subdivide the span.
+    /// If the span is small, `new_spans` is empty and the span is merged into its predecessor, with
+    /// the due time `merged_due`.
     pub(super) fn give_back(&mut self, first: &Key, front: u64, others: Vec<(Key, u64)>) {
         let meanwhile = self.stretches.remove(first).unwrap_or(NEVER);
         self.by_time.remove(&(meanwhile, first.clone()));

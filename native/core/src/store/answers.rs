@@ -1,4 +1,5 @@
-//! What is told of a batch: the `ResultBatch` of one that was applied, refused, or seen before.
+//! Encodes the `ResultBatch` for a client batch that was applied, rejected or recognized as a
+//! duplicate.
 
 use rocksdb::ReadOptions;
 
@@ -14,9 +15,10 @@ pub(super) const STATUS_UNKNOWN: u8 = 1;
 pub(super) const STATUS_GAP: u8 = 2;
 pub(super) const STATUS_FORGOTTEN: u8 = 3;
 pub(super) const STATUS_FOREIGN: u8 = 4;
-/// Of keys that another group has, or of the cluster's own rows where there are none, or the other way round.
+/// Another group serves some of the keys, or the batch's `system` flag does not match this group.
 pub(super) const STATUS_NOT_HERE: u8 = 5;
-/// Of keys that are lent at the moment, or not borrowed.
+/// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys that are
+/// not imported.
 pub(super) const STATUS_HELD_UP: u8 = 6;
 
 impl<'a> Burst<'a> {
@@ -67,7 +69,7 @@ impl<'a> Burst<'a> {
         }
     }
 
-    /// Answers a duplicate as its first copy was answered.
+    /// Replies to a duplicate batch with the results of the original.
     pub(super) fn repeat(
         &self,
         batch: &BatchView<'_>,

@@ -1,4 +1,5 @@
-//! Consecutive records of one group, evaluated in log order into the open burst.
+//! Executes consecutive records of one group, in log order, and collects their effects in the open
+//! apply batch.
 
 use std::ops::Range;
 
@@ -18,42 +19,44 @@ use super::{Applied, ApplyMode, StoreError, StoreLimits};
 use crate::command::{BatchView, NUMBER_MAX, batches, parse_batch};
 use crate::record::{Header, KIND_BLANK, KIND_COMMANDS, KIND_CONF, KIND_SPLIT, RecordView};
 
-/// A burst that has grown so large ends with the record it is at.
+/// An apply batch that reaches this size ends after the current record.
 const BURST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// More than a restored cluster skips (ts/host/log/inbound.ts).
+/// The largest accepted jump in revisions between records. It exceeds the jump that a restored
+/// cluster makes (ts/host/log/inbound.ts).
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
-/// What evaluation works with and does not change.
+/// The inputs that execution reads but does not change.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) database: &'a Database,
     pub(super) sessions: &'a SessionTable,
     pub(super) group: u32,
-    /// Where its rows stand, and which they are.
     pub(super) place: &'a Place,
     pub(super) mode: ApplyMode,
     pub(super) limits: StoreLimits,
-    /// A closed burst is not written yet: RocksDB must not be asked what a key holds.
+    /// True while a closed apply batch is not yet written. RocksDB is stale then, and must not be
+    /// read.
     pub(super) is_behind: bool,
 }
 
-/// Takes records into the open burst.
+/// The state of one call of `Store::execute`.
 pub(super) struct Burst<'a> {
     pub(super) context: Context<'a>,
     pub(super) open: &'a mut OpenBurst,
     pub(super) rows: Rows,
     pub(super) work: Work,
-    /// Position in the overlay where the record began.
+    /// The overlay position of the current record's first write.
     pub(super) record_from: usize,
-    /// And where the borrowed entries of a wide command begin.
+    /// The overlay position at which the imported entries of the current cross-shard command begin.
+    /// `usize::MAX` outside such a command.
     pub(super) guests_from: usize,
-    /// The record's log time.
+    /// The log time of the current record.
     pub(super) time: u64,
     pub(super) term: u64,
-    /// Bytes that the record has given to the history.
+    /// The bytes that the current record has added to the change log.
     pub(super) recorded: usize,
-    /// Room for a key as RocksDB has it.
+    /// A reusable buffer for building RocksDB keys.
     pub(super) key: Vec<u8>,
 }
 
@@ -73,17 +76,17 @@ impl<'a> Burst<'a> {
         }
     }
 
-    /// Whether the burst should be written before it takes another record.
+    /// Returns true if the apply batch should be written before another record is executed.
     pub(super) fn is_large(&self, result_bytes: usize) -> bool {
         self.open.bytes() + result_bytes >= BURST_BYTES_MAX
             || self.work.is_enough()
             || self.open.split.is_some()
     }
 
-    /// Evaluates one record. With `mode.results`, appends to `out`:
+    /// Executes one record. If `mode.results` is set, appends this block to `out`:
     ///
     /// ```text
-    /// | index u64 | term u64 | batches u32 | bytes of what follows u32 |
+    /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
     /// then for each batch: | length u32 | zero u32 | ResultBatch … | zero padding to 8 |
     /// ```
     pub(super) fn record(
@@ -94,7 +97,7 @@ impl<'a> Burst<'a> {
         let header = record.header();
         self.check(&header)?;
         self.record_from = self.open.overlay.writes().len();
-        // What has expired never comes back, whatever a record says.
+        // Log time never goes backwards, even if the header does, so expired keys cannot reappear.
         self.time = header
             .time
             .min(NUMBER_MAX as u64)
@@ -117,7 +120,8 @@ impl<'a> Burst<'a> {
             _ => next_revision,
         };
         let count = match header.kind {
-            // The first blank record of a log names the cluster; what later ones carry means nothing.
+            // The first no-op entry of a log carries the cluster id. The payloads of later ones are
+            // ignored.
             KIND_BLANK if cluster == [0; 16] => {
                 cluster = record.payload().try_into().unwrap_or_default();
                 0
@@ -134,7 +138,7 @@ impl<'a> Burst<'a> {
             kind => {
                 return Err(StoreError::log(
                     header.index,
-                    format!("this eraft does not know entries of kind {kind}"),
+                    format!("entry kind {kind} is unknown to this version of eraft"),
                 ));
             }
         };
@@ -153,7 +157,7 @@ impl<'a> Burst<'a> {
         Ok(())
     }
 
-    /// The record is the next one of this group.
+    /// Checks that the record belongs to this group and directly follows the last executed one.
     fn check(&self, header: &Header) -> Result<(), StoreError> {
         let before = &self.open.applied;
         if header.group != self.context.group
@@ -166,21 +170,23 @@ impl<'a> Burst<'a> {
             );
             return Err(StoreError::log(
                 before.index + 1,
-                format!("the next record has {found}"),
+                format!("the record is out of sequence: it has {found}"),
             ));
         }
         Ok(())
     }
 
-    /// The batches of a commands record, whose commands take these revisions; returns how many were applied or answered.
+    /// Executes the client batches of a commands record, and assigns `revisions` to their commands.
+    /// Returns the number of batches processed.
     ///
-    /// SAFETY: a commands record that no honest leader makes, and that is committed all the same.
-    /// Claim:   all replicas do the same with it, and none ends.
-    /// Why:     the first batch that is malformed, or has more commands than the record counts, changes nothing, nor does any
-    ///          behind it. Revisions ascend, whatever the record says. Both follow from the log alone.
-    /// Rests:   all replicas take the same batches for malformed: a version with other commands must put them into records of
-    ///          another kind, at which older ones stop.
-    /// Checked: tests/store/burst.rs, what_no_leader_makes_is_refused_by_all_alike.
+    /// SAFETY: a committed record may be malformed, although a correct leader never creates one.
+    /// Claim:   all replicas handle such a record identically, and none of them fails.
+    /// Why:     execution of the record stops at the first batch that is malformed or exceeds the
+    ///          record's command count. Revisions increase regardless of the header. Both rules
+    ///          depend only on the log.
+    /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
+    ///          must use a new record kind, at which older versions stop (safety rule 7).
+    /// Tested:  tests/store/burst.rs, what_no_leader_makes_is_refused_by_all_alike.
     fn payload(
         &mut self,
         payload: &[u8],

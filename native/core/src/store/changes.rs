@@ -1,11 +1,13 @@
-//! Pages of a group's history, and of the keys that a watcher begins with.
+//! Serves watches: builds pages from a group's change log, and from the existing keys that a
+//! watcher receives first.
 //!
-//! SAFETY: no gap between what is there and what changes.
-//! Claim:   who applies all pages in order has the keys below `unsent` as they were at the page's position.
-//! Why:     changes are told for those keys alone. Further keys are added only to a page that has reached the end of the history,
-//!          out of the same view.
-//! Rests:   a split ends a page, so the group still has the range then.
-//! Checked: tests/store/history.rs
+//! SAFETY: there is no gap between the initial keys and the stream of changes.
+//! Claim:   a watcher that applies all pages in order has every key below `next_unsent_key` in its
+//!          state at the page's position.
+//! Why:     a page includes changes only for those keys. More initial keys are added only to a page
+//!          that reached the end of the change log, and they come from the same read snapshot.
+//! Assumes: a split ends a page, so the group still serves the range when keys are added.
+//! Tested:  tests/store/history.rs
 
 use flatbuffers::FlatBufferBuilder;
 
@@ -16,16 +18,17 @@ use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::command::{ChangePlan, parse_changes};
 use crate::generated::command::eraft::command as fbs;
 
-/// Of the history or of the keys, looked at for one page.
+/// The most bytes of changes or keys that are scanned for one page.
 const LOOK_BYTES_MAX: usize = 1024 * 1024;
-/// The changes of one command stay together up to here.
+/// A page may grow to this size to keep the changes of one command together.
 const CHANGES_BYTES_MAX: usize = REPLY_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
 impl Store {
-    /// Answers a `ChangeRequest`: appends a `ChangePage` to `out`. May read from the disk. A position that this replica has not reached
-    /// gets an empty page.
+    /// Handles a `ChangeRequest` and appends a `ChangePage` to `out`. May read from disk. The page
+    /// is empty if this replica has not reached the requested position.
     ///
-    /// `HistoryLost`: the position is too old, or none at all. `NotHere`: the group has no state here.
+    /// Fails with `HistoryLost` if the position is too old or invalid, and with `WrongShard` if the
+    /// group has no state on this node.
     pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
         let plan = parse_changes(request)?;
         let view = self.view(group).ok_or(StoreError::NotHere)?;
@@ -58,7 +61,8 @@ struct Page<'r> {
 }
 
 impl Page<'_> {
-    /// True: there are no more.
+    /// Adds matching changes until the page is full. Returns true if it reached the end of the
+    /// change log.
     fn add_changes(&mut self, stream: &mut Stream<'_>) -> Result<bool, StoreError> {
         let mut last_told = None;
         while self.position < stream.end {
@@ -164,17 +168,18 @@ impl Page<'_> {
     }
 }
 
-/// Reads a history forwards.
+/// Reads a change log sequentially.
 struct Stream<'v> {
     view: &'v ReadView,
     end: u64,
-    /// Whole pages, from this position on.
+    /// The position of `bytes[0]`. It is always at a page boundary.
     from: u64,
     bytes: Vec<u8>,
 }
 
 impl<'v> Stream<'v> {
-    /// `HistoryLost`: no change begins at `position`. What stands there proves nothing: a value may look like a change.
+    /// Fails with `HistoryLost` unless a change begins at `position`. A value can contain bytes
+    /// that resemble a change header, so this walks forward from the first change of the page.
     fn open(view: &'v ReadView, position: u64, end: u64) -> Result<Stream<'v>, StoreError> {
         let mut stream = Stream {
             view,
@@ -196,7 +201,7 @@ impl<'v> Stream<'v> {
 
     fn change_at(&mut self, position: u64) -> Result<Change<'_>, StoreError> {
         let header = self.read(position, CHANGE_HEADER_BYTES)?;
-        let header = fbs::ChangeHeader(header.try_into().expect("so many were read"));
+        let header = fbs::ChangeHeader(header.try_into().expect("read() returns the requested length"));
         let key = usize::from(header.key_length());
         let length = CHANGE_HEADER_BYTES + key + header.value_length() as usize;
         if header.position() != position || length > CHANGES_BYTES_MAX {
@@ -226,7 +231,8 @@ impl<'v> Stream<'v> {
         Ok(&self.bytes[at..at + length])
     }
 
-    /// Returns where its first change begins.
+    /// Appends the next page to the buffer. Returns the position of the first change that begins in
+    /// that page, if any.
     fn add_page(&mut self) -> Result<Option<u64>, StoreError> {
         let home = session_prefix(self.view.place().home.number());
         let number = (self.from + self.bytes.len() as u64) / PAGE_BYTES;

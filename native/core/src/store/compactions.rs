@@ -1,8 +1,10 @@
-//! Compactions that give way: nobody waits for one, as long as the store has few files to look through.
+//! Throttles RocksDB compactions while there are few level-0 files, so that they do not add to
+//! request latency.
 //!
-//! One that does what it can takes a processor for 20 ms at a time, and fills the queue of the disk. So a compaction rests
-//! after each piece of work, three times as long as that took; unless files come faster than it merges them, so that writes
-//! would be slowed down in the end. RocksDB calls its filter for each row that it keeps: that is where it can be held.
+//! An unthrottled compaction occupies a CPU for 20 ms at a time and fills the disk's queue. A
+//! throttled one sleeps after each step, for three times as long as the step took. Throttling stops
+//! when level-0 files accumulate, because RocksDB would eventually stall writes. The sleep is in a
+//! compaction filter, which RocksDB calls for each row that it keeps.
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -17,29 +19,31 @@ use rocksdb::properties::num_files_at_level;
 
 use super::database::Database;
 
-/// Files that were flushed and not yet merged. At the first of these compaction begins; at the second writes are slowed
-/// down, and at the third they stop.
+/// The numbers of level-0 files at which RocksDB starts a compaction, slows writes down, and stops
+/// writes.
 pub(super) const FILES_TO_BEGIN: i32 = 12;
 pub(super) const FILES_TO_SLOW_DOWN: i32 = 24;
 pub(super) const FILES_TO_STOP: i32 = 40;
-/// With so many, compactions rest no more: two have come since this one began, so it is being outrun.
+/// Throttling stops at this number of level-0 files: two more have arrived since the compaction
+/// started, so it is falling behind.
 const FILES_TO_HASTEN: i32 = 14;
 
-/// Of keys and values; half a millisecond of work.
+/// The bytes of keys and values in one step, about half a millisecond of work.
 const PIECE_BYTES: usize = 512 * 1024;
-/// What a row costs besides its bytes.
+/// The fixed cost of a row, expressed in bytes.
 const ROW_BYTES: usize = 256;
-/// For the work of one.
+/// The ratio of sleep time to work time.
 const RESTS: u32 = 3;
-/// Whoever closes the store waits for a rest to end.
+/// Bounds one sleep, because closing the store waits for it.
 const REST_LONGEST: Duration = Duration::from_millis(10);
 
-/// Whether compactions shall do what they can. Shared by the store and all that run.
+/// A flag that lets compactions run at full speed. The store shares it with all running
+/// compactions.
 #[derive(Clone, Default)]
 pub(super) struct Haste(Arc<AtomicBool>);
 
 impl Haste {
-    /// Judges anew. Some microseconds.
+    /// Recomputes the flag from the number of level-0 files. Takes a few microseconds.
     pub(super) fn judge(&self, database: &Database) {
         let files = database.db.property_value(num_files_at_level(0));
         let files = files.ok().flatten().and_then(|text| text.parse().ok());
@@ -70,10 +74,9 @@ impl CompactionFilterFactory for Factory {
     }
 }
 
-/// One compaction, of one thread.
+/// The filter of one compaction thread. It keeps every row, and sleeps between steps.
 pub(super) struct Unhurried {
     haste: Haste,
-    /// Of this piece.
     bytes: usize,
     since: Instant,
 }

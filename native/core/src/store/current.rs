@@ -1,4 +1,4 @@
-//! What a key holds while a burst is evaluated: what the burst wrote last, or what RocksDB has.
+//! Key lookup during execution: the latest write in the overlay, or else the row in RocksDB.
 
 use rocksdb::DBPinnableSlice;
 
@@ -7,10 +7,10 @@ use super::burst::Burst;
 use super::keys::{NEVER, Prefix, Stored, data_prefix, timer_prefix};
 use super::overlay::{Overlay, Value};
 
-/// The entry of a key as the commands before have left it.
+/// The state of a key after all preceding commands.
 pub(super) enum Current<'d> {
     Absent,
-    /// A write of the burst, by position.
+    /// The position of a write in the overlay.
     Written(usize),
     Stored(DBPinnableSlice<'d>),
 }
@@ -20,12 +20,12 @@ impl Current<'_> {
         match self {
             Current::Absent => None,
             Current::Written(at) => overlay.left_by(&overlay.writes()[*at]),
-            // `Burst::fetch` has looked at the value's header.
+            // `Executor::fetch` has already validated the value's header.
             Current::Stored(row) => Stored::open(row).ok(),
         }
     }
 
-    /// Revision and value, if there is an entry.
+    /// Returns the revision and the value, or `None` if the key is absent.
     pub(super) fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
         let stored = self.stored(overlay)?;
         Some((stored.revision, stored.bytes))
@@ -37,7 +37,8 @@ impl Current<'_> {
 }
 
 impl<'a> Burst<'a> {
-    /// What `key` holds now; nothing, if that has expired. `Busy` when that waits, for a disk or a write.
+    /// Returns the current value of `key`. An expired key is absent. Fails with `Busy` if the
+    /// lookup would have to wait for the disk or for an unwritten apply batch.
     pub(super) fn current(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
         let current = self.remains(key)?;
         match current.stored(&self.open.overlay) {
@@ -49,13 +50,12 @@ impl<'a> Burst<'a> {
         }
     }
 
-    /// What is left of `key`, expired or not.
     pub(super) fn remains(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
         let written = self.open.overlay.find(key);
         self.fetch(written, data_prefix(self.context.place.data.number()), key)
     }
 
-    /// The timer of `key`, to be looked up in `open.timers`.
+    /// Returns the timer row of `key`. Resolve the result against `open_batch.timers`.
     pub(super) fn timer(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
         let written = self.open.timers.find(key);
         self.fetch(written, timer_prefix(self.context.place.data.number()), key)
@@ -86,7 +86,8 @@ impl<'a> Burst<'a> {
         Ok(Current::Stored(row))
     }
 
-    /// `current`, for a command that looks at the value: counted, unless the record itself has written it.
+    /// Like `current`, but charges the value's length to the cost budget, unless this record wrote
+    /// the value.
     pub(super) fn look(&mut self, key: &[u8]) -> Result<Current<'a>, StoreError> {
         let current = self.current(key)?;
         if !matches!(current, Current::Written(at) if at >= self.record_from) {
@@ -96,7 +97,8 @@ impl<'a> Burst<'a> {
         Ok(current)
     }
 
-    /// Whether the record itself has made this value by an append: the next append only adds to it.
+    /// Returns true if an append in this record produced the value. A further append then extends
+    /// it without copying.
     pub(super) fn made_here(&self, current: &Current<'a>) -> bool {
         match current {
             Current::Written(at) => {

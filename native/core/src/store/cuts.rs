@@ -1,5 +1,6 @@
-//! The views of cuts: of several groups, under one id. That they are of one moment, how many there may be and when they end is
-//! for the caller to see to (`ts/kv/cuts`).
+//! Holds the local parts of cross-shard snapshots: one read snapshot per group, under a common id.
+//! The caller (`ts/kv/cuts`) ensures that the parts show the same point in time, limits their
+//! number, and closes them.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,12 @@ use rustc_hash::FxHashMap;
 
 use super::{ReadView, Store, StoreError};
 
-/// By id, then by the first key of each view.
+/// Keyed by snapshot id, then by the first key of each group's range.
 pub(super) type Cuts = FxHashMap<u64, BTreeMap<Vec<u8>, ReadView>>;
 
 impl Store {
-    /// Adds the present of `group` to a cut. It stays readable whatever becomes of the group.
+    /// Adds the current state of `group` to a cross-shard snapshot. It stays readable even if the
+    /// group is split or removed.
     pub fn pin_cut(&self, cut: u64, group: u32) -> Result<(), StoreError> {
         let view = self.view(group).ok_or(StoreError::NotHere)?;
         let start = view.place().scope.start.clone();
@@ -19,12 +21,13 @@ impl Store {
         Ok(())
     }
 
-    /// Unknown ids are fine.
+    /// Releases a cross-shard snapshot. Unknown ids are ignored.
     pub fn close_cut(&self, cut: u64) {
         self.cuts.lock().remove(&cut);
     }
 
-    /// The only view of the cut that may have `key`.
+    /// Returns the only part of the snapshot that can contain `key`. The caller must still check
+    /// the end of its range.
     pub(super) fn cut_at(&self, cut: u64, key: &[u8]) -> Option<ReadView> {
         let cuts = self.cuts.lock();
         let (_, view) = cuts.get(&cut)?.range(..=key.to_vec()).next_back()?;

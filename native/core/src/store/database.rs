@@ -1,4 +1,5 @@
-//! RocksDB as the store uses it: one column family, no write-ahead log, and its metadata.
+//! A wrapper around RocksDB. The store uses one column family and disables RocksDB's own
+//! write-ahead log.
 
 use std::path::Path;
 
@@ -19,13 +20,14 @@ use super::state::State;
 use super::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
-/// Of keys and values; docs/log-format.md.
+/// The format version of keys and values. See docs/log-format.md.
 const FORMAT: u32 = 4;
-/// What a flush writes besides keys and values, or a little more.
+/// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const TABLE_BYTES_MIN: u64 = 256 * 1024;
-/// Rows that take less on disk stay there until their tables are merged for another reason.
+/// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
+/// the next regular one.
 const MERGE_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// On a disk in memory, the flush that makes as many unsorted files merges them.
+/// On a `MemoryDisk`, a flush runs a compaction when there are this many level-0 files.
 const MEMORY_FILES_MAX: usize = 4;
 
 pub(super) struct Database {
@@ -47,13 +49,13 @@ impl Database {
     ) -> Result<Database, StoreError> {
         let haste = Haste::default();
         let database_options = options.database(&haste)?;
-        // Naming the column family gives the handle that batched reads ask for.
+        // Opening the column family by name provides the handle that batched reads need.
         let family =
             ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
         let place = options.memory.as_ref().map(|memory| memory.place(path));
         let path = place.as_deref().unwrap_or(path);
         if place.is_none() {
-            let _ = RealFileSystem.create_dir(path); // RocksDB says why not
+            let _ = RealFileSystem.create_dir(path); // RocksDB reports any failure below
         }
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
@@ -70,16 +72,17 @@ impl Database {
         Ok(database)
     }
 
-    /// At both ends of its life. In between, `engine/removed.rs` meets each new file.
+    /// Makes the files accessible only to their owner. Called on open and on drop; in between,
+    /// `engine/removed.rs` does this for each new file.
     fn make_private(&self) {
         if self.memory.is_none() {
             sys::make_private(self.db.path());
         }
     }
 
-    /// Writes who owns the store, or compares it.
+    /// Writes `identity` into a new store, or compares it with that of an existing store.
     ///
-    /// Not flushed: as long as a crash can take it, there is no flushed data either that could be somebody else's.
+    /// The write needs no flush: the first flush that persists any data also persists the identity.
     fn identify(&self, identity: &[u8]) -> Result<(), StoreError> {
         let key = [&METADATA[..], IDENTITY].concat();
         match self.db.get_pinned_opt(&key, &self.read_all)? {
@@ -88,7 +91,7 @@ impl Database {
                 any.seek_to_first();
                 any.status()?;
                 if any.valid() {
-                    return Err(StoreError::damaged("data without the store's identity"));
+                    return Err(StoreError::damaged("the store contains data but no identity row"));
                 }
                 let mut batch = WriteBatch::default();
                 batch.put(&key, [&FORMAT.to_le_bytes(), identity].concat());
@@ -103,12 +106,13 @@ impl Database {
                 }
                 Some((_, owner)) if owner == identity => Ok(()),
                 Some(_) => Err(StoreError::Identity),
-                None => Err(StoreError::damaged("an identity without a format")),
+                None => Err(StoreError::damaged("the identity row is too short to hold a format version")),
             },
         }
     }
 
-    /// `no_slowdown`: `Busy` instead of waiting; nothing is written then.
+    /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
+    /// stall.
     pub(super) fn write(&self, batch: WriteBatch, no_slowdown: bool) -> Result<(), StoreError> {
         if self.memory.as_ref().is_some_and(MemoryDisk::refuses) {
             return Err(refused());
@@ -129,7 +133,8 @@ impl Database {
         }
     }
 
-    /// One value; `Busy` when the options allow memory only and it is not there.
+    /// Reads one value. Fails with `Busy` if `options` allow only cached reads and the value is not
+    /// cached.
     pub(super) fn get(
         &self,
         key: &[u8],
@@ -151,7 +156,7 @@ impl Database {
         Ok(rows.valid())
     }
 
-    /// The results of an applied batch, as `Drafts` stored them.
+    /// Reads the results of an applied client batch, as stored by `StagedSessions`.
     pub(super) fn session_result(
         &self,
         space: u32,
@@ -161,10 +166,11 @@ impl Database {
     ) -> Result<DBPinnableSlice<'_>, StoreError> {
         let key = [&session_prefix(space)[..], &session_result(id, sequence)].concat();
         self.get(&key, options)?
-            .ok_or_else(|| StoreError::damaged("the results of a session's batch are missing"))
+            .ok_or_else(|| StoreError::damaged("the stored results of a session's batch are missing"))
     }
 
-    /// `written`: bytes since the last flush, or more.
+    /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
+    /// since the last flush.
     pub(super) fn flush(&self, written: u64) -> Result<(), StoreError> {
         if let Some(memory) = &self.memory {
             if memory.refuses_flush() {
@@ -175,7 +181,7 @@ impl Database {
             }
         }
         if self.memory.is_none() && !self.has_room_for(written) {
-            let what = "there is less space than what is in memory needs".to_owned();
+            let what = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { what });
         }
         let mut options = FlushOptions::default();
@@ -196,14 +202,14 @@ impl Database {
             .unwrap_or(0)
     }
 
-    /// A flush that fails for want of space has RocksDB take no writes before there is space for a whole memtable. So it is not
-    /// begun: what is committed can still be applied, and read.
+    /// Checks the free space before a flush. After a flush fails for lack of space, RocksDB rejects
+    /// writes until a whole memtable fits. Skipping such a flush keeps committed entries applicable
+    /// and readable.
     fn has_room_for(&self, written: u64) -> bool {
         let needed = written.min(self.unflushed_bytes()) + TABLE_BYTES_MIN;
         sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
     }
 
-    /// About.
     fn bytes_after_flush(&self) -> u64 {
         self.number(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
     }
@@ -215,7 +221,7 @@ impl Database {
         }
     }
 
-    /// Another one after each flush. Cheap.
+    /// Returns a number that changes with each flush. The call is cheap.
     pub(super) fn version(&self) -> u64 {
         self.number(properties::CURRENT_SUPER_VERSION_NUMBER)
     }
@@ -224,7 +230,7 @@ impl Database {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
-    /// How far a group would be applied after a crash.
+    /// Returns the applied index that the group would have after a crash.
     pub(super) fn flushed(&self, group: u32) -> Result<u64, StoreError> {
         let key = [&METADATA[..], &state_key(group)].concat();
         match self.db.get_pinned_opt(key, &self.read_persisted)? {
@@ -233,22 +239,25 @@ impl Database {
         }
     }
 
-    /// All rows of a space go, its files at once. Nobody may look at them any more. Returns as `clear_rows`.
+    /// Deletes all rows of a keyspace, and removes its table files immediately. The keyspace must
+    /// have no readers. The result is that of `delete_rows`.
     pub(super) fn clear_space(&self, space: u32) -> Result<bool, StoreError> {
         let (begin, end) = (space_begin(space), space_end(space));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
         self.clear_rows(&begin, &end)
     }
 
-    /// Rows go; who reads from a snapshot still sees them. Returns whether a flush has their space given back soon.
+    /// Deletes the rows in `[begin, end)`. Existing read snapshots still see them. Returns true if
+    /// a flush would soon reclaim their disk space.
     ///
-    /// RocksDB gives it back when it merges their tables, and a deleted range is no reason to do so. Many deletions side by side are one
-    /// (`DELETIONS_WINDOW`): so some are added, of keys that are not there.
+    /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one.
+    /// Many adjacent point deletions do (`DELETIONS_WINDOW`), so for a large range this also
+    /// deletes dummy keys.
     pub(super) fn clear_rows(&self, begin: &[u8], end: &[u8]) -> Result<bool, StoreError> {
         let mut batch = Representation::default();
         batch.clear();
         batch.delete_range(begin, end);
-        let prefix = begin.first_chunk().expect("rows have a prefix");
+        let prefix = begin.first_chunk().expect("every row key has a prefix");
         let marks = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
         let is_within = marks
             .clone()
@@ -262,17 +271,17 @@ impl Database {
         Ok(is_large)
     }
 
-    /// What rows take on disk, about.
+    /// Returns the approximate size on disk of the rows in `[begin, end)`.
     pub(super) fn table_bytes(&self, begin: &[u8], end: &[u8]) -> u64 {
         let sizes = self.db.get_approximate_sizes(&[Range::new(begin, end)]);
         sizes.first().copied().unwrap_or(0)
     }
 }
 
-/// Key and value, as RocksDB has them.
+/// A raw RocksDB key and value.
 type StoredRow = (Vec<u8>, Vec<u8>);
 
-/// All that the store knows of itself and of its groups: keys with their prefix, and values.
+/// Returns all metadata rows of the store and its groups. The keys include their prefix.
 pub(super) fn metadata_of(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_range(PrefixRange(&METADATA[..]));
@@ -288,7 +297,7 @@ pub(super) fn metadata_of(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
 }
 
 impl Drop for Database {
-    /// What is in the memtables is not flushed: the log has it.
+    /// Closes without flushing. The Raft log can restore the contents of the memtables.
     fn drop(&mut self) {
         self.db.cancel_all_background_work(true);
         self.make_private();
@@ -296,12 +305,12 @@ impl Drop for Database {
 }
 
 fn refused() -> StoreError {
-    let what = "the disk was told to refuse".to_owned();
+    let what = "injected I/O error".to_owned();
     StoreError::Io { what }
 }
 
 fn memory_full() -> StoreError {
-    let what = "the disk in memory has no space left".to_owned();
+    let what = "the in-memory disk has no space left".to_owned();
     StoreError::DiskFull { what }
 }
 
@@ -318,7 +327,8 @@ fn tier(tier: ReadTier) -> ReadOptions {
     options
 }
 
-/// What a snapshot reads with: from memory only, and from wherever it is.
+/// Returns two sets of read options for `snapshot`: one that reads only from memory, and one that
+/// may read from disk.
 pub(super) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOptions, ReadOptions) {
     let mut memory = tier(ReadTier::BlockCache);
     memory.set_snapshot(snapshot);

@@ -1,7 +1,8 @@
-//! deleteRange: one delete for each key that is there.
+//! The deleteRange command, which writes one point deletion for each existing key.
 //!
-//! Not a range tombstone of RocksDB: many of them slow every read (facebook/rocksdb#3959), and the number of deleted
-//! keys is part of the answer anyway. What was deleted once is not walked again (`emptied`).
+//! It avoids RocksDB range tombstones because many of them slow down every read
+//! (facebook/rocksdb#3959), and because the result includes the number of deleted keys anyway.
+//! `EmptyRanges` prevents scanning the same deleted keys again.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -49,7 +50,8 @@ impl Burst<'_> {
         Ok(Outcome::number(keys.len() as i64))
     }
 
-    /// Nothing is left of the range, or up to the last of `keys` if that was all the command asked for.
+    /// Records the range as empty. If the command stopped at its limit, only the part up to the
+    /// last deleted key is recorded.
     fn note_emptied(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
         let emptied = &mut self.open.emptied;
@@ -65,7 +67,7 @@ impl Burst<'_> {
         }
     }
 
-    /// The keys of a range. None: more than one command may delete.
+    /// Returns the live keys of a range, or `None` if there are more than one command may delete.
     pub(super) fn keys_in(
         &mut self,
         first: &[u8],
@@ -73,7 +75,7 @@ impl Burst<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        // How many keys there are, or were lately, is found out by walking: never where others wait.
+        // The cost of the scan is unknown in advance, so it never runs inline (`no_slowdown`).
         if self.context.is_behind || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
@@ -102,7 +104,7 @@ impl Burst<'_> {
             } else {
                 Ordering::Less
             },
-            take: limit.unwrap_or(keys_max + 1), // one more than allowed tells that there are more
+            take: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
             record_from: self.record_from,
             time: self.time,
             work: &mut self.work,
@@ -116,20 +118,21 @@ impl Burst<'_> {
     }
 }
 
-/// What the burst has written and what is stored, both sorted so that `first` comes first.
+/// Merges the keys of the overlay with those in RocksDB. `precedes` is `Less` for an ascending scan
+/// and `Greater` for a descending one.
 struct Merge<'m, 'o> {
     lookup: Lookup<'o>,
     stored: StoredKeys<'m>,
     first: Ordering,
     take: usize,
     record_from: usize,
-    /// Keys that have expired by then are absent, and cost nothing, like deleted ones.
+    /// The log time. Expired keys are skipped at no cost to the budget, like deleted ones.
     time: u64,
     work: &'m mut Work,
 }
 
 impl<'o> Merge<'_, 'o> {
-    /// The first `take` keys that are there. None: more work than one command may do.
+    /// Returns the first `limit` live keys, or `None` if the command exceeds its cost budget.
     fn keys(
         &mut self,
         written: impl Iterator<Item = &'o [u8]>,
@@ -146,7 +149,7 @@ impl<'o> Merge<'_, 'o> {
             let on_disk = order != self.first;
             let found = if order != self.first.reverse() {
                 let key = written.next().expect("peeked");
-                // What the burst has done to the key counts, whatever RocksDB has.
+                // A write in the overlay takes precedence over the row in RocksDB.
                 let (at, present) = self.lookup.last(key, self.time);
                 if !present && at >= self.record_from {
                     self.work.passed_key(key);
@@ -170,9 +173,9 @@ impl<'o> Merge<'_, 'o> {
     }
 }
 
-/// The keys of a range in RocksDB, as clients know them.
+/// Iterates over the client keys of a range in RocksDB, without their prefix.
 struct StoredKeys<'d> {
-    /// None: the range is empty.
+    /// `None` if the range is empty.
     iterator: Option<DBRawIterator<'d>>,
     from_end: bool,
 }
@@ -219,7 +222,7 @@ impl<'d> StoredKeys<'d> {
         }
     }
 
-    /// The iterator ended because there is no more, not because it failed.
+    /// Fails if the iterator stopped because of an error.
     fn check(&self) -> Result<(), StoreError> {
         match &self.iterator {
             Some(iterator) => Ok(iterator.status()?),

@@ -1,12 +1,15 @@
-//! One short text for the whole state of a group, to compare replicas by.
+//! Computes a short hash of a group's whole state, for comparing replicas.
 //!
-//! SAFETY: replicas that have applied the same records have the same digest, and only those.
-//! Claim:   the digest follows from the log up to the applied index; another byte anywhere gives another digest.
-//! Why:     it covers applied index, term, log time, revision and cluster, bounds, sessions, their stored results, data. Each of them follows
-//!          from the log, however it is cut into bursts. Not covered is where the rows stand. Both hashes map
-//!          different states to different states when they take one byte, so that one differing byte is never lost.
-//! Rests:   `store.rs`, whose results are those of the log; nothing else is ever written under a group's prefix.
-//! Checked: tests/store/digest.rs.
+//! SAFETY: replicas that applied the same records have the same digest.
+//! Claim:   the digest depends only on the log up to the applied index, and changing any one byte
+//!          of the state changes it.
+//! Why:     it covers the applied position, the key range and all rows of the group. Each of these
+//!          depends only on the log, however the log was divided into apply batches. Keyspace ids
+//!          are excluded. Each step of both hash functions is injective, so a single differing byte
+//!          always changes the result.
+//! Assumes: execution is deterministic (see `store.rs`), and nothing else writes under a group's
+//!          prefixes.
+//! Tested:  tests/store/digest.rs.
 
 use rocksdb::ReadOptions;
 
@@ -18,7 +21,8 @@ use super::{Applied, Scope, Store, StoreError};
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// What `Store::digest` told last, and of which sequence number of RocksDB: every write takes another.
+/// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
+/// write advances, equals `sequence`.
 pub(super) struct Digested {
     group: u32,
     sequence: u64,
@@ -39,7 +43,7 @@ impl Digest {
         }
     }
 
-    /// A key or value: its length first, so that no bytes can move from one to the next.
+    /// Adds a key or value with a length prefix, so that field boundaries affect the hash.
     fn add_field(&mut self, bytes: &[u8]) {
         self.add(&(bytes.len() as u32).to_le_bytes());
         self.add(bytes);
@@ -47,12 +51,15 @@ impl Digest {
 }
 
 impl Store {
-    /// How far the group is applied, and 24 hexadecimal digits that say to what state: equal on all replicas there.
+    /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
+    /// on all replicas at that position.
     ///
-    /// Reads every row of the group, from the disk where it is there, unless nothing was written or flushed since it did so.
-    /// What is evaluated and not written does not count. Of a group without a state here: that it has applied nothing.
+    /// Reads every row of the group, possibly from disk, unless nothing was written or flushed
+    /// since the last call. Executed but unwritten records are not included. A group without state
+    /// on this node yields the default position and an empty string.
     pub fn digest(&self, group: u32) -> Result<(Applied, String), StoreError> {
-        // Asked before the snapshot is made: a write between them makes what is kept useless, not wrong.
+        // Read this before taking the snapshot. A write in between then only causes a later cache
+        // miss, not a wrong result.
         let sequence = self.database().db.latest_sequence_number();
         if let Some(known) = &*self.digested.lock()
             && (known.group, known.sequence) == (group, sequence)

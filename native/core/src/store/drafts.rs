@@ -1,4 +1,5 @@
-//! What the open burst has done to sessions, upon the table, which takes it over when the burst is closed.
+//! The session changes of the open apply batch. They are layered over the `SessionTable`, and
+//! committed to it when the apply batch closes.
 
 use rustc_hash::FxHashMap;
 
@@ -10,60 +11,63 @@ use super::sessions::{Answer, Kept, Session, SessionTable, encode_head, proof};
 use crate::command::BatchView;
 use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 
-/// A session that the burst has touched.
+/// The new state of a session that the apply batch has used.
 pub(super) struct Draft {
     pub(super) id: u64,
-    /// The call that has changed it last.
+    /// The number of the `Store::execute` call that last changed this session.
     call: u64,
     pub(super) proof: u64,
     pub(super) evicted: bool,
     pub(super) sequence: u64,
     pub(super) acknowledged: u64,
     pub(super) last_used: u64,
-    /// The batches behind those of the table.
+    /// The batches applied after those in the table.
     pub(super) added: Vec<Answer>,
-    /// Results of added batches, by sequence, as `stored_results` makes them.
+    /// The results of the added batches by sequence number, in the format of
+    /// `encode_stored_results`.
     results: Vec<(u64, Vec<u8>)>,
 }
 
-/// What becomes of a batch of a session.
+/// The decision on a client batch that belongs to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The session is not known: it never was, or gave way to others.
+    /// The session never existed, or was evicted.
     Unknown,
-    /// It belongs to somebody else.
+    /// The batch's secret does not match the session's.
     Foreign,
     /// An earlier batch is missing.
     Gap,
-    /// It would be the next one, but its keys are elsewhere: it takes no number, and is answered with this status.
+    /// The batch is next in sequence, but its keys are unavailable. It is rejected with this
+    /// status, and does not consume its sequence number.
     Refused(u8),
-    /// The next one. Tell `applied` what came of it.
+    /// The batch is next in sequence. Execute it, then call `record_applied`.
     Apply,
-    /// Applied before; its results can be given again.
+    /// The batch was already applied, and the client has not acknowledged it yet.
     Again(Answer),
-    /// Applied before, and acknowledged.
+    /// The batch was already applied and acknowledged, so its results are discarded.
     Forgotten,
 }
 
-/// The sessions that the open burst has touched, upon the table of all.
+/// All sessions that the open apply batch has used.
 #[derive(Default)]
 pub(super) struct Drafts {
     drafts: Vec<Draft>,
     by_id: FxHashMap<u64, u32>,
     live: usize,
-    /// Every session of the table used before this is in `drafts`.
+    /// Every session of the table whose `last_used` is below this value is in `staged`.
     untouched_from: u64,
     call: Call,
 }
 
-/// What one call of evaluate has changed, to be undone when it fails.
+/// The information needed to undo the current `Store::execute` call if it fails.
 #[derive(Default)]
 struct Call {
     number: u64,
     drafts: usize,
     live: usize,
     untouched_from: u64,
-    /// Drafts of earlier calls, as they were: each once.
+    /// The prior state of sessions that earlier calls staged, with their index in `staged`. Each
+    /// appears once.
     before: Vec<(u32, Before)>,
 }
 
@@ -84,12 +88,12 @@ impl Drafts {
         }
     }
 
-    /// Sessions, those of the table included.
+    /// Returns the number of sessions, including those that are only in the table.
     pub(super) fn live(&self) -> usize {
         self.live
     }
 
-    /// A call begins: what it changes can be undone.
+    /// Starts a new call, whose changes `undo` can revert.
     pub(super) fn begin(&mut self) {
         self.call.number += 1;
         self.call.drafts = self.drafts.len();
@@ -98,7 +102,7 @@ impl Drafts {
         self.call.before.clear();
     }
 
-    /// Everything is again as it was at `begin`.
+    /// Reverts all changes since `begin`.
     pub(super) fn undo(&mut self) {
         for draft in self.drafts.drain(self.call.drafts..) {
             self.by_id.remove(&draft.id);
@@ -116,7 +120,8 @@ impl Drafts {
         self.untouched_from = self.call.untouched_from;
     }
 
-    /// A draft that is about to change.
+    /// Returns a staged session for modification, and saves its state for `undo` on the first use
+    /// in this call.
     fn touch(&mut self, at: u32) -> &mut Draft {
         let draft = &mut self.drafts[at as usize];
         if draft.call != self.call.number {
@@ -134,10 +139,11 @@ impl Drafts {
         draft
     }
 
-    /// A new session, whose id is the revision of its registration. The one unused for longest gives way.
+    /// Creates a session whose id is the revision of its registration. If the table is full, evicts
+    /// the least recently used session.
     ///
-    /// Which one that is follows from the log alone: `last_used` are revisions, and every session that this burst has
-    /// touched was used later than every one that it has not.
+    /// Eviction depends only on the log: `last_used` is a revision, and every staged session was
+    /// used later than every unstaged one.
     pub(super) fn register(
         &mut self,
         table: &SessionTable,
@@ -168,7 +174,7 @@ impl Drafts {
                 self.untouched_from = u64::MAX;
                 let live = (0..).zip(&self.drafts).filter(|(_, draft)| !draft.evicted);
                 let oldest = live.min_by_key(|(_, draft)| draft.last_used);
-                let (at, _) = oldest.expect("a session to give way");
+                let (at, _) = oldest.expect("a full table has a session to evict");
                 self.touch(at).evicted = true;
             }
         }
@@ -191,7 +197,8 @@ impl Drafts {
         self.drafts.last_mut().expect("just pushed")
     }
 
-    /// The session of the batch, to be changed; or why there is none, with nothing touched.
+    /// Stages and returns the batch's session. If the session is unknown or the secret is wrong,
+    /// changes nothing and returns the rejection.
     fn draft(
         &mut self,
         table: &SessionTable,
@@ -213,14 +220,19 @@ impl Drafts {
         }
     }
 
-    // SAFETY: a session belongs to who registered it.
-    // Claim:   a batch of somebody else is never applied in it, takes no number, learns nothing of it, and does not keep it alive.
-    // Why:     ids are revisions, which anybody can guess. The secret is 64 random bits, and is compared before anything else.
-    // Rests:   secrets travel in batches and stay in the log. The state, and so any backup, has a proof alone (`proof`).
-    // Checked: tests/store/sessions.rs; test/server/idempotency.test.ts.
-    /// The verdict on a batch, and the session's last applied sequence after it. Naming a session is using it.
+    // SAFETY: only the client that registered a session can use it.
+    // Claim:   a batch with the wrong secret is not applied, consumes no sequence number, reveals
+    //          nothing about the session, and does not keep it alive.
+    // Why:     session ids are revisions and can be guessed, but the secret has 64 random bits and
+    //          is checked first.
+    // Assumes: secrets appear only in batches and in the log. The store, and so any backup, holds
+    //          only their hashes (`hash_secret`).
+    // Tested:  tests/store/sessions.rs; test/server/idempotency.test.ts.
+    /// Decides whether to execute a batch, and marks its session as used. Also returns the
+    /// session's last applied sequence number after this batch.
     ///
-    /// `obstacle` is asked last: what was applied before its keys have left is answered as applied.
+    /// `rejection_status` is checked last, so a duplicate is reported as applied even if its keys
+    /// have since moved or been locked.
     pub(super) fn admit(
         &mut self,
         table: &SessionTable,
@@ -247,7 +259,7 @@ impl Drafts {
         } else if let Some(status) = obstacle() {
             Verdict::Refused(status)
         } else {
-            // The verifier has seen to it that no more than a window of batches stays unacknowledged.
+            // `parse_batch` guarantees that at most `SESSION_WINDOW` batches stay unacknowledged.
             draft.sequence = batch.sequence;
             draft.acknowledged = draft.acknowledged.max(batch.acknowledged);
             Verdict::Apply
@@ -255,7 +267,7 @@ impl Drafts {
         (verdict, draft.sequence)
     }
 
-    /// What came of a batch that `admit` let through.
+    /// Records the results of a batch that `admit` accepted.
     pub(super) fn applied(&mut self, batch: &BatchView<'_>, first_revision: u64, rows: &Rows) {
         let at = self.by_id[&batch.session];
         let draft = self.touch(at);
@@ -274,7 +286,8 @@ impl Drafts {
         });
     }
 
-    /// Stored results that this burst has made; None: they are in RocksDB.
+    /// Returns the batch's results if this apply batch produced them. Otherwise they are in
+    /// RocksDB.
     pub(super) fn results_of(&self, batch: &BatchView<'_>) -> Option<&[u8]> {
         let draft = &self.drafts[*self.by_id.get(&batch.session)? as usize];
         draft
@@ -284,7 +297,8 @@ impl Drafts {
             .map(|(_, bytes)| &bytes[..])
     }
 
-    /// Appends one write for each touched session, and those of its stored results; then the table takes the drafts over.
+    /// Appends the writes for all staged sessions and their stored results to `out`, then commits
+    /// the sessions to `table`.
     pub(super) fn close(mut self, table: &mut SessionTable, space: u32, out: &mut Representation) {
         let prefix = session_prefix(space);
         self.drafts.sort_unstable_by_key(|draft| draft.id);
@@ -320,17 +334,18 @@ impl Drafts {
     }
 }
 
-/// `| bytes of results u32 LE | results … | data … |`, both as in the `ResultBatch`.
+/// Encodes `| length of results u32 LE | results … | data … |`. Results and data have the same
+/// format as in a `ResultBatch`.
 fn stored_results(rows: &Rows) -> Vec<u8> {
     let length = rows.results().len() as u32;
     [&length.to_le_bytes()[..], rows.results(), rows.data()].concat()
 }
 
-/// Results and data of `stored_results`.
+/// Splits the output of `encode_stored_results` into results and data.
 pub(super) fn open_results(stored: &[u8]) -> Result<(&[u8], &[u8]), StoreError> {
     let (length, rest) = stored
         .split_first_chunk::<4>()
-        .ok_or_else(|| StoreError::damaged("results without a length"))?;
+        .ok_or_else(|| StoreError::damaged("stored session results have no length prefix"))?;
     rest.split_at_checked(u32::from_le_bytes(*length) as usize)
-        .ok_or_else(|| StoreError::damaged("results cut short"))
+        .ok_or_else(|| StoreError::damaged("stored session results are truncated"))
 }

@@ -1,16 +1,20 @@
-//! Which ranges hold nothing, so that nobody walks them again.
+//! A cache of key ranges that are known to be empty, so that deleteRange does not scan them again.
 //!
-//! A deleted key stays in RocksDB until a compaction drops it, and every walk passes it. A queue whose first job is taken over
-//! and over, or a prefix that is cleared each second, would pass more of them each time.
+//! RocksDB keeps a tombstone for each deleted key until a compaction drops it, and every scan has
+//! to skip these tombstones. Without this cache, repeatedly popping the head of a queue or clearing
+//! a prefix would get slower each time.
 //!
-//! SAFETY: a deletion skips what is known to be empty.
-//! Claim:   it finds the keys that it would find without this.
-//! Why:     whatever RocksDB holds in a noted range has expired, or has a write in the open burst, where every deletion looks. That is true when
-//!          the range is noted, as its keys have just been deleted, and stays true until the burst is written. Then the range
-//!          holds what the burst left there: it is cut in front of the first such key.
-//! Rests:   the deletions of a call that fails are undone, so `undo` forgets what that call noted. While a closed burst is not
-//!          written, no range is walked (`Busy`). A group whose state is replaced gets a new front.
-//! Checked: tests/store/evaluate.rs, ranges_that_are_known_to_be_empty; tests/store/model.rs.
+//! SAFETY: deleteRange skips the cached ranges in RocksDB.
+//! Claim:   it finds the same keys as it would without the cache.
+//! Why:     every RocksDB row in a cached range has expired or is shadowed by a write in the open
+//!          apply batch, which deleteRange always scans. This holds when the range is added,
+//!          because its keys were just deleted, and until the apply batch is written. When the
+//!          apply batch closes, each range is truncated before the first key that the apply batch
+//!          leaves in it.
+//! Assumes: `undo` drops the ranges of a failed call, whose deletions are reverted. No range is
+//!          scanned while a closed apply batch is unwritten (`Busy`). A group whose state is
+//!          replaced gets a new `ApplyState`.
+//! Tested:  tests/store/evaluate.rs, ranges_that_are_known_to_be_empty; tests/store/model.rs.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,33 +22,33 @@ use std::ops::Bound;
 use super::overlay::{Overlay, Value};
 use crate::command::limits::KEY_BYTES_MAX;
 
-/// Behind every key.
+/// Sorts after every valid key.
 const END: [u8; KEY_BYTES_MAX + 1] = [0xFF; KEY_BYTES_MAX + 1];
-/// Beyond this they are all forgotten: each costs a comparison or two for every put.
+/// The cache is cleared when it reaches this size, because more ranges make every put slower.
 const RANGES_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Emptied {
-    /// By their first key, the key behind the last. They neither overlap nor touch.
+    /// Maps each range's first key to its exclusive end. Ranges neither overlap nor touch.
     ranges: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The call that is under way has noted some.
     has_new: bool,
 }
 
 impl Emptied {
-    /// A call of evaluate begins.
+    /// Called at the start of `Store::execute`.
     pub(super) fn begin(&mut self) {
         self.has_new = false;
     }
 
-    /// What the call has deleted is there again.
+    /// Called when the deletions of the current call are reverted. Clears the cache if the call
+    /// added to it.
     pub(super) fn undo(&mut self) {
         if self.has_new {
             self.ranges.clear();
         }
     }
 
-    /// Every key from `first` on that is less than `end` is deleted. An empty `end` is behind every key.
+    /// Records that all keys in `[first, end)` are deleted. An empty `end` is unbounded.
     pub(super) fn note(&mut self, first: &[u8], end: &[u8]) {
         let (mut first, mut end) = (first.to_vec(), bound(end).to_vec());
         if first >= end {
@@ -65,7 +69,8 @@ impl Emptied {
         self.has_new = true;
     }
 
-    /// The part of a range that may hold something in RocksDB, cut at both ends: first key and the key behind the last.
+    /// Removes the parts known to be empty from both ends of `[first, end)`, and returns the
+    /// remaining range.
     pub(super) fn rest<'r>(&'r self, first: &'r [u8], end: &'r [u8]) -> (&'r [u8], &'r [u8]) {
         let (mut first, mut end) = (first, bound(end));
         if let Some((_, to)) = self.last_before(Bound::Included(first)) {
@@ -79,7 +84,8 @@ impl Emptied {
         (first, end)
     }
 
-    /// The burst is closed: its keys are there from now on.
+    /// Called when the apply batch closes. Truncates each range before the first key that `overlay`
+    /// leaves in it.
     pub(super) fn close(&mut self, overlay: &mut Overlay) {
         for at in 0..overlay.writes().len() {
             if self.ranges.is_empty() {
@@ -98,7 +104,7 @@ impl Emptied {
             }
             let (from, key) = (from.clone(), key.to_vec());
             if overlay.find(&key) != Some(at) {
-                continue; // a later write counts
+                continue; // superseded by a later write
             }
             if from == key {
                 self.ranges.remove(&from);

@@ -1,7 +1,8 @@
-//! Replies as FlatBuffers, written forwards: fixed heads, then one vector of headers, then one of bytes.
+//! Hand-written FlatBuffers encoders for responses. Each message has a fixed part, a vector of
+//! headers and a vector of bytes, written front to back.
 //!
-//! A builder would gather and copy everything twice. All offsets below are from the beginning of the message, which
-//! stands wherever `out` ended.
+//! `FlatBufferBuilder` would copy everything twice. Messages are appended to `out`, and the offsets
+//! in the diagrams are relative to the start of the message.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 
@@ -10,11 +11,12 @@ const ENTRY_BYTES: usize = 16;
 const PRESENT: u32 = 1 << 31;
 const LEFT_OUT: u32 = 1 << 30;
 
-/// The table begins here in every message; its vtable is at 4.
+/// The offset of the root table in every message. Its vtable is at offset 4.
 const TABLE_AT: usize = 20;
 
-/// Appends root offset, vtable and table of `table_bytes` zeros with its link to the vtable. `vtable`: offset of each
-/// field in the table. Returns where the message begins.
+/// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
+/// vtable. `vtable` holds the offset of each field within the table. Returns the message's offset
+/// in `out`.
 fn begin(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
     let start = out.len();
     out.extend_from_slice(&(TABLE_AT as u32).to_le_bytes());
@@ -36,7 +38,7 @@ fn put_u64(out: &mut [u8], at: usize, value: u64) {
     out[at..at + 8].copy_from_slice(&value.to_le_bytes());
 }
 
-/// The fields of a `ResultBatch` besides its results.
+/// The scalar fields of a `ResultBatch`.
 #[derive(Clone, Copy)]
 pub(super) struct ResultHead {
     pub(super) status: u8,
@@ -45,7 +47,8 @@ pub(super) struct ResultHead {
     pub(super) last_sequence: u64,
 }
 
-/// Appends a `ResultBatch`. `results`: whole `CommandResult`s; none: the compact form of 56 bytes.
+/// Appends a `ResultBatch`. `results` holds encoded `CommandResult`s. If it is empty, both vectors
+/// are omitted and the message has 56 bytes.
 ///
 /// ```text
 /// 0    4      20          24             32            40    44       48    52     56   60         64
@@ -85,12 +88,12 @@ pub(super) struct ReadResultWriter<'o> {
 
 const READ_ENTRIES_AT: usize = 48;
 
-/// An entry of a `ReadResult` that was written.
+/// An entry that is already in the `ReadResult`.
 #[derive(Clone, Copy)]
 pub(super) struct Seen {
     revision: u64,
     length: usize,
-    /// Where its value stands; None: it is left out.
+    /// The offset of the value in `out`, or `None` if the value was omitted.
     at: Option<usize>,
 }
 
@@ -116,7 +119,7 @@ impl<'o> ReadResultWriter<'o> {
         self.next += ENTRY_BYTES;
     }
 
-    /// `value` None: the caller did not ask for values.
+    /// Adds an entry for an existing key. `value` is `None` if the request does not want values.
     pub(super) fn present(&mut self, revision: u64, value: Option<&[u8]>) -> Seen {
         let value = value.unwrap_or_default();
         let fits = self.fits(value.len());
@@ -132,7 +135,7 @@ impl<'o> ReadResultWriter<'o> {
         seen
     }
 
-    /// An entry that is in the answer already.
+    /// Adds another copy of an earlier entry.
     pub(super) fn again(&mut self, seen: Seen) {
         let at = seen.at.filter(|_| self.fits(seen.length));
         if let Some(at) = at {
@@ -141,7 +144,7 @@ impl<'o> ReadResultWriter<'o> {
         self.entry(&Seen { at, ..seen });
     }
 
-    /// Nobody has looked whether it is there: the caller shall ask again.
+    /// Adds a placeholder for a key that was not read. The client must request it again.
     pub(super) fn unseen(&mut self) {
         self.entry(&Seen {
             revision: 0,
@@ -168,14 +171,14 @@ impl<'o> ReadResultWriter<'o> {
     }
 }
 
-/// Gathers one page of a scan.
+/// Collects the entries of one `ScanPage`.
 #[derive(Default)]
 pub(super) struct PageWriter {
     entries: Vec<u8>,
     data: Vec<u8>,
 }
 
-/// The fields of a `ScanPage` besides its entries.
+/// The scalar fields of a `ScanPage`.
 #[derive(Clone, Copy)]
 pub(super) struct PageHead {
     pub(super) revision: u64,
@@ -190,7 +193,7 @@ impl PageWriter {
         self.entries.len() / ENTRY_BYTES
     }
 
-    /// The size of the page with one more entry of `bytes`.
+    /// Returns the size that the page would have with one more entry of `bytes`.
     pub(super) fn bytes_with(&self, bytes: usize) -> usize {
         PAGE_ENTRIES_AT + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
     }

@@ -1,48 +1,50 @@
-//! What can go wrong with a store. None of it is ever the result of a command.
+//! Errors of the store. None of them is ever the result of a command (safety rule 6).
 
 use crate::command::BatchError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Evaluating would have waited for a write, or, with `no_slowdown`, either of them for a disk. Nothing has changed:
-    /// write first, or work on another thread.
-    #[error("applying would wait for the disk")]
+    /// The operation would have to wait for an unwritten apply batch or, with `no_slowdown`, for
+    /// the disk. Nothing has changed. Write the apply batch first, or retry on a thread that may
+    /// block.
+    #[error("apply would block on disk I/O")]
     Busy,
-    #[error("the store belongs to another cluster or replica")]
+    #[error("the store belongs to another cluster or node")]
     Identity,
-    #[error("the store has format {found}; this eraft knows {known}")]
+    #[error("the store has format version {found}, but this version of eraft supports only {known}")]
     Version { found: u32, known: u32 },
-    #[error("the store is damaged: {what}")]
+    #[error("the store is corrupted: {what}")]
     Damaged { what: String },
     #[error("the disk is full: {what}")]
     DiskFull { what: String },
-    #[error("the store cannot be read or written: {what}")]
+    #[error("cannot read or write the store: {what}")]
     Io { what: String },
-    /// The record cannot be applied, here or anywhere: apply must stop.
-    #[error("log entry {index} cannot be applied: {what}")]
+    /// No replica can apply the record, so apply must stop.
+    #[error("cannot apply log entry {index}: {what}")]
     Log { index: u64, what: String },
     #[error("{0}")]
     Request(#[from] BatchError),
-    /// Another group has these keys, or rows of this kind; or this group has no state here.
-    #[error("the keys are in another shard now")]
+    /// Another group serves the keys, the request's `system` flag does not match the group, or the
+    /// group has no state on this node.
+    #[error("the keys belong to another shard")]
     NotHere,
-    /// Another group has borrowed some of the keys.
+    /// Some of the keys are locked by a cross-shard transaction.
     #[error(
-        "a transaction over several shards holds some of the keys. If that lasts, eraft status says which shard it waits for"
+        "some of the keys are locked by a cross-shard transaction; if this persists, run `eraft status` to see which shard it is waiting for"
     )]
     Lent,
-    /// The pinned view does not exist any more, or never did.
-    #[error("the pinned view is gone")]
+    /// The pinned read snapshot was released, or never existed.
+    #[error("the read snapshot has expired or was closed")]
     SnapshotLost,
-    #[error("the changes since this cursor are no longer kept: watch anew, with `initial`")]
+    #[error("the changes since this cursor are no longer retained; start a new watch with `initial`")]
     HistoryLost,
-    /// Every place for a pinned view is in use.
-    #[error("too many pinned views are in use")]
+    /// The limit on pinned read snapshots is reached.
+    #[error("too many read snapshots are open; retry when other scans have finished")]
     TooManyViews,
 }
 
 impl StoreError {
-    /// The error's number in `ts/base/errors.ts`.
+    /// Returns the numeric code that `ts/base/errors.ts` defines for this error.
     pub fn wire(&self) -> u16 {
         match self {
             StoreError::Busy | StoreError::TooManyViews => 3,
@@ -75,7 +77,8 @@ impl StoreError {
 }
 
 impl From<rocksdb::Error> for StoreError {
-    /// RocksDB's C interface has no error codes: kind and cause are in the text (`ErrorKind` reads it, too).
+    /// Classifies the error by its message, because RocksDB's C API has no error codes. `ErrorKind`
+    /// is parsed from the message too.
     fn from(error: rocksdb::Error) -> StoreError {
         let kind = error.kind();
         let what = error.into_string();

@@ -1,4 +1,4 @@
-//! What each command does, except ranges, transactions, expiry and locks.
+//! Command dispatch, and the basic operations: put, delete, append and increment.
 
 use super::StoreError;
 use super::burst::Burst;
@@ -9,7 +9,8 @@ use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::{BatchView, Command, Commands, NUMBER_MAX, flag, kind, parse_number};
 
 impl Burst<'_> {
-    /// Applies a batch. `wanted`: its results go into `self.rows`.
+    /// Executes the commands of a client batch. If `wants_results` is set, their results are
+    /// collected in `self.result_builder`.
     pub(super) fn evaluate(
         &mut self,
         batch: &BatchView<'_>,
@@ -33,7 +34,7 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// Takes its parts from `parts`.
+    /// Executes one command. A transaction or Redis command consumes its sub-commands from `parts`.
     #[inline]
     pub(super) fn command(
         &mut self,
@@ -57,7 +58,8 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// A put or delete that returns the entry before it. Looks at it whoever wants it: what that costs decides for others.
+    /// Executes a put or delete that returns the previous entry. The entry is read even if this
+    /// replica needs no results, because the cost of the read must be the same on all replicas.
     fn replace(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
         if let Some(refused) = self.work.refusal() {
             self.rows.outcome(refused);
@@ -69,7 +71,7 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// One operation, alone or within a transaction.
+    /// Executes one operation, either standalone or inside a transaction.
     #[inline]
     pub(super) fn operate(
         &mut self,
@@ -89,12 +91,12 @@ impl Burst<'_> {
             kind::INCREMENT => return self.increment(command, revision),
             kind::USERS => return self.replace_users(command, revision),
             kind::JOURNAL => return self.journal(command, revision),
-            kind => unreachable!("the verifier lets no operation of kind {kind} through"),
+            kind => unreachable!("parse_batch rejects operations of kind {kind}"),
         }
         Ok(Outcome::DONE)
     }
 
-    /// An absent key is an empty value.
+    /// Appends to a value. An absent key counts as an empty value.
     fn append(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
         if let Some(refused) = self.work.refusal() {
             return Ok(refused);
@@ -127,7 +129,8 @@ impl Burst<'_> {
         Ok(Outcome::number(length as i64))
     }
 
-    /// An absent key is 0. Values are decimal integers in ASCII, as Redis writes them. A key that expires keeps its time.
+    /// Adds to an integer that is stored as decimal ASCII, as in Redis. An absent key counts as 0.
+    /// An existing TTL is preserved.
     fn increment(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
         if let Some(refused) = self.work.refusal() {
             return Ok(refused);

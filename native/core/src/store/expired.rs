@@ -1,4 +1,5 @@
-//! Finds keys whose timers are due, a bounded number at a time, so that the leader can have them deleted.
+//! Finds keys whose timers are due, a bounded number at a time, so that the leader can propose
+//! their deletion.
 
 use flatbuffers::FlatBufferBuilder;
 
@@ -8,24 +9,28 @@ use super::{ReadView, Store, StoreError};
 use crate::command::kind;
 use crate::generated::command::eraft::command as fbs;
 
-/// Timers of a stretch: so many are read to find one, and share some hundred bytes of memory.
+/// The target size of a span. Finding one due timer reads this many, and each span takes about a
+/// hundred bytes of memory.
 const STRETCH_TIMERS: usize = 64;
-/// Of one search: timers that it reads, keys that it finds, and their bytes.
+/// The limits of one search: timers read, keys found, and bytes of those keys.
 const LOOKS_MAX: usize = 32 * 1024;
 const KEYS_MAX: usize = 8 * 1024;
 const BYTES_MAX: usize = 256 * 1024;
-/// Others wait while the keys of one search are deleted, so they are few. To them come twice as many as writers bring meanwhile.
+/// The base number of keys per search. It is small because deleting the keys delays other commands.
+/// Twice the arrival rate of new timers is added to it, so that expiry keeps up with writers.
 const KEYS_MIN: usize = 128;
 
 impl Store {
-    /// The log time before which no key of the group expires, as far as it is evaluated. None: none ever does. No I/O.
+    /// Returns a log time before which no key of the group expires, considering all executed
+    /// records. Returns `None` if the group has no timers. Does no I/O.
     pub fn due_at(&self, group: u32) -> Option<u64> {
         let due = self.fronts.find(group)?.agenda.lock().due_at();
         (due != NEVER).then_some(due)
     }
 
-    /// Appends a `CommandBatch` that expires keys which are due as of what is applied, or nothing. There may be more as long as
-    /// `due_at` says so. Reads from the disk.
+    /// Appends a `CommandBatch` of expire commands for keys that are due at the applied log time.
+    /// Appends nothing if there are none. More keys may be due as long as `earliest_expiry` has
+    /// passed. Reads from disk.
     pub fn expired(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let slot = self.fronts.find(group).ok_or(StoreError::NotHere)?;
         let _alone = slot.search.lock();
@@ -40,7 +45,8 @@ impl Store {
             let Some(stretch) = slot.agenda.lock().take(search.time) else {
                 break;
             };
-            // After it was taken: a timer is in this view, or is noted later.
+            // Take the snapshot after the check-out. Each timer is then either in the snapshot, or
+            // added to the index later.
             let view = self.view(group).ok_or(StoreError::NotHere);
             let found = view.and_then(|view| search.walk(&view, &stretch));
             let found = found.unwrap_or_else(|error| {
@@ -49,7 +55,8 @@ impl Store {
             });
             walked.push((stretch.first, found));
         }
-        // In the order of their keys: none joins a stretch that is still taken.
+        // Check the spans in by ascending key, so that none is merged into a span that is still
+        // checked out.
         walked.sort_by(|(a, _), (b, _)| a.cmp(b));
         let mut agenda = slot.agenda.lock();
         for (first, (front, others)) in walked {
@@ -76,7 +83,8 @@ impl Search {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Takes the keys that are due. Returns what `Agenda::give_back` wants to know: they stay due, as their deletion may get lost.
+    /// Collects the due keys of a span, and returns the arguments for `ExpiryIndex::check_in`.
+    /// Their spans stay due, because the proposal that deletes the keys may be lost.
     fn walk(
         &mut self,
         view: &ReadView,
@@ -102,7 +110,7 @@ impl Search {
                 }
                 pieces.push((key.into(), NEVER));
             }
-            let (_, first_due) = pieces.last_mut().expect("there is one from the start");
+            let (_, first_due) = pieces.last_mut().expect("the list starts with one span");
             *first_due = due.min(*first_due);
             if due <= self.time {
                 self.commands.push(fbs::CommandHeader::new(

@@ -1,14 +1,17 @@
-//! Keys that last for a time.
+//! Keys with a time to live.
 //!
-//! A value says when it expires. Beside it stands a timer, a small row by which the leader finds it then (`expired.rs`) and has it
-//! deleted. Plain puts and deletes look at nothing, so they may leave a timer behind: that goes when it is due.
+//! A value's header holds its expiry time. A separate small timer row lets the leader find the key
+//! when it is due (`Store::find_expired_keys`) and propose its deletion. Plain puts and deletes
+//! read nothing, so they may leave a stale timer, which is removed when it becomes due.
 //!
-//! SAFETY: an expired key is seen by nobody, however late it is deleted.
-//! Claim:   from the first record whose log time has reached its end, every command and every read takes it for absent.
-//! Why:     commands compare with the time of their record, reads with that of their view. Both are in the log, and never go back.
-//!          The command that deletes compares as well, so it spares a key that was written again since it was found.
-//! Rests:   values are opened by `Burst::current` or `Stored::open_at`.
-//! Checked: tests/store/expiry.rs
+//! SAFETY: an expired key is invisible, however late it is deleted.
+//! Claim:   from the first record whose log time reaches the expiry time, every command and read
+//!          treats the key as absent.
+//! Why:     commands compare with their record's log time, and reads with their snapshot's. Both
+//!          come from the log and never decrease. The expire command compares too, so it keeps a
+//!          key that was rewritten after the search found it.
+//! Assumes: values are read through `Executor::current` or `StoredValue::parse_if_live`.
+//! Tested:  tests/store/expiry.rs
 
 use super::StoreError;
 use super::burst::Burst;
@@ -16,11 +19,12 @@ use super::history::cause;
 use super::keys::NEVER;
 use super::rows::Outcome;
 
-/// A key does not expire while it is lent: it is looked at again so much later.
+/// A key is not deleted while a cross-shard transaction has locked it. Its timer is postponed by
+/// this much.
 const LENT_MS: u64 = 250;
 
 impl Burst<'_> {
-    /// When something expires that has so long to live from this record on; 0: for ever.
+    /// Returns the log time `ttl_ms` after the current record. A TTL of zero yields `NEVER`.
     #[inline]
     pub(super) fn after(&self, ttl_ms: u64) -> u64 {
         match ttl_ms {
@@ -29,7 +33,8 @@ impl Burst<'_> {
         }
     }
 
-    /// `key` has just been put: it lasts until this log time.
+    /// Sets the expiry time and the timer of `key`, which the last write in the overlay must have
+    /// put.
     #[inline]
     pub(super) fn let_expire(&mut self, key: &[u8], expires: u64) {
         if expires != NEVER {
@@ -38,7 +43,8 @@ impl Burst<'_> {
         }
     }
 
-    /// Gives a key another end. Value and revision stay. The number is 1 if there is such a key.
+    /// Changes a key's expiry time, and keeps its value and revision. The result is 1 if the key
+    /// exists, and 0 otherwise.
     pub(super) fn touch(&mut self, key: &[u8], expires: u64) -> Result<Outcome, StoreError> {
         if let Some(refused) = self.work.refusal() {
             return Ok(refused);
@@ -46,7 +52,7 @@ impl Burst<'_> {
         Ok(Outcome::number(self.prolong(key, expires)?.into()))
     }
 
-    /// `touch`, whatever it costs.
+    /// Like `touch`, but never rejected by the cost budget. Returns true if the key exists.
     pub(super) fn prolong(&mut self, key: &[u8], expires: u64) -> Result<bool, StoreError> {
         let current = self.current(key)?;
         let Some((revision, value)) = current.entry(&self.open.overlay) else {
@@ -63,7 +69,7 @@ impl Burst<'_> {
         Ok(true)
     }
 
-    /// Deletes the key if it has expired, and sets its timer to what comes next.
+    /// Deletes the key if it has expired, and reschedules or removes its timer.
     pub(super) fn expire(&mut self, key: &[u8], revision: u64) -> Result<Outcome, StoreError> {
         if key.is_empty() {
             return Ok(Outcome::DONE);
@@ -87,7 +93,7 @@ impl Burst<'_> {
         Ok(Outcome::DONE)
     }
 
-    /// Revision and end of a key that lives. One that has expired is deleted.
+    /// Deletes the key if it has expired. Returns its revision and expiry time if it is still live.
     pub(super) fn reap(
         &mut self,
         key: &[u8],

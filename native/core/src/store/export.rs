@@ -1,4 +1,4 @@
-//! All that a group holds, in order, over one view: what a snapshot is made of.
+//! Exports all rows of a group, in key order, as the contents of a Raft snapshot.
 
 use rocksdb::ReadOptions;
 
@@ -6,21 +6,23 @@ use super::keys::{Rows, SPACE_BYTES};
 use super::view::ReadView;
 use super::{Applied, Scope, Store, StoreError};
 
-/// The rows of a group as of one moment, handed out piece by piece while the store goes on. Keeps the files open, and what
-/// is overwritten meanwhile on disk, as a `ReadView` does.
+/// A resumable iterator over a group's rows at one point in time. Like any `ReadSnapshot`, it keeps
+/// the database open and prevents overwritten rows from being reclaimed.
 pub struct Export {
     view: ReadView,
-    /// What was not handed out, the next last.
+    /// The row ranges that are not exported yet, in reverse order.
     rest: Vec<Rows>,
 }
 
 impl Store {
-    /// Begins with the present: what is written, not what is evaluated alone. None: the group has no state here.
+    /// Starts an export of the group's applied state. Executed but unwritten records are not
+    /// included. Returns `None` if the group has no state on this node.
     pub fn export(&self, group: u32) -> Option<Export> {
         self.view(group).map(Export::of)
     }
 
-    /// The same of the group as a cut has it. None: it has not.
+    /// Starts an export of the group's part of a cross-shard snapshot. Returns `None` if there is
+    /// no such part.
     pub fn export_cut(&self, cut: u64, group: u32) -> Option<Export> {
         self.cut_of(cut, group).map(Export::of)
     }
@@ -32,23 +34,23 @@ impl Export {
         Export { view, rest }
     }
 
-    /// How far the group is applied in what is handed out.
+    /// Returns the applied position of the exported state.
     pub fn applied(&self) -> Applied {
         self.view.applied()
     }
 
-    /// Which keys they are of.
     pub fn scope(&self) -> &Scope {
         &self.view.place().scope
     }
 
-    /// Hands out rows, keys ascending and without their space, until `take` says true or there are no more: sessions, history, data and timers,
-    /// not the applied index. True: that was all.
+    /// Passes rows to `visit` in key order, without their keyspace id, until `visit` returns true.
+    /// The rows cover sessions, the change log, data and timers, but not the applied position.
+    /// Returns true if the export is complete.
     pub fn rows(&mut self, take: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<bool, StoreError> {
         while let Some((from, end)) = self.rest.pop() {
             let mut options = ReadOptions::default();
             options.set_snapshot(self.view.snapshot());
-            options.fill_cache(false); // what is read once must not drive out what is read often
+            options.fill_cache(false); // do not evict frequently read blocks
             options.set_iterate_lower_bound(from);
             options.set_iterate_upper_bound(end.clone());
             let mut rows = self.view.database().db.raw_iterator_opt(options);

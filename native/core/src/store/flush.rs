@@ -1,14 +1,17 @@
-//! From the memtables to the disk: RocksDB does it when one is full, and the engine when the log is to be cut.
+//! Memtable flushes. RocksDB flushes when a memtable is full, and the storage engine flushes before
+//! it compacts the log.
 
 use std::sync::atomic::Ordering;
 
 use super::{Store, StoreError};
 
-/// Keys in memtables that were deleted: some 5 ms for whoever reads the first key behind them.
+/// The number of tombstones in the memtables that justifies a flush. A scan takes about 5 ms to
+/// skip this many.
 const DELETIONS_MAX: u32 = 32 * 1024;
 
 impl Store {
-    /// Looks up how far RocksDB has flushed by itself. May read from the disk: not for the JS thread.
+    /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
+    /// so do not call it on the JavaScript thread.
     pub fn refresh_flushed(&self) -> Result<(), StoreError> {
         let version = self.database.version();
         if version == self.flushed_version.load(Ordering::Relaxed) {
@@ -25,7 +28,7 @@ impl Store {
             let flushed = self.database.flushed(group)?;
             let mut published = self.published.lock();
             let Some(progress) = published.groups.get_mut(&group) else {
-                continue; // removed meanwhile
+                continue; // removed concurrently
             };
             progress.flushed = progress.flushed.max(flushed);
             if progress.flushed >= progress.applied.index {
@@ -35,12 +38,14 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a flush would help those who read: they pass each deleted key in the memtables, and only tables lose them.
+    /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
+    /// memtables, and compactions drop tombstones only from table files.
     pub fn has_many_deletions(&self) -> bool {
         self.deletions.load(Ordering::Relaxed) >= DELETIONS_MAX
     }
 
-    /// Writes the memtables to disk and waits for it; then `flushed` is at least what `applied` was.
+    /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
+    /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
         *self.digested.lock() = None;
         self.deletions.store(0, Ordering::Relaxed);
@@ -48,12 +53,12 @@ impl Store {
         self.read_flushed()
     }
 
-    /// Taken since the last flush. Cheap.
+    /// Returns the bytes written since the last flush. The call is cheap.
     pub fn written_bytes(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Written and not on disk, at most.
+    /// Returns an upper bound on the bytes that are written but not flushed.
     pub fn unflushed_bytes(&self) -> u64 {
         self.written_bytes().min(self.database.unflushed_bytes())
     }

@@ -1,4 +1,5 @@
-//! Where groups are evaluated: a lock for each, so that none waits for another.
+//! The execution state of each group. Every group has its own lock, so groups do not block each
+//! other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,23 +17,23 @@ use super::place::Place;
 use super::sessions::SessionTable;
 use super::{Applied, StoreError};
 
-/// The sessions of a group, and what is not handed to be written yet.
+/// A group's sessions and its open apply batch.
 pub(super) struct Front {
-    /// As of the last closed burst, as the sessions are.
+    /// The descriptor as of the last closed apply batch. `sessions` reflects the same point.
     pub(super) place: Arc<Place>,
     pub(super) sessions: SessionTable,
     pub(super) open: OpenBurst,
-    /// Index of the last record that was closed.
+    /// The index of the last record in a closed apply batch.
     pub(super) closed: u64,
 }
 
 impl Front {
-    /// Of a group without sessions.
+    /// Creates the state of a group that has no sessions.
     pub(super) fn new(place: Arc<Place>, applied: Applied, history: History) -> Front {
         Front::with(place, applied, history, SessionTable::default())
     }
 
-    /// Of a group that stands in the database, with its agenda.
+    /// Loads the state and the expiry index of a group from RocksDB.
     pub(super) fn load(
         database: &Database,
         place: Arc<Place>,
@@ -69,20 +70,21 @@ impl Front {
 
 #[derive(Default)]
 pub(super) struct Fronts {
-    /// Held for moments, and before any other lock is taken but that of `published`.
+    /// Held briefly. The only lock that may be acquired while holding it is `Store::published`.
     groups: Mutex<FxHashMap<u32, Arc<Slot>>>,
-    /// Of all open bursts.
+    /// The total size of all open apply batches.
     open_bytes: AtomicUsize,
 }
 
-/// Whoever replaces or removes a group sees to it that nobody evaluates it meanwhile (the engine: `ApplyQueue::exclude`).
+/// The locks and state of one group. A caller that replaces or removes a group must prevent its
+/// concurrent execution; the storage engine uses `ApplyQueue::exclude`.
 pub(super) struct Slot {
     front: Mutex<Front>,
-    /// Held for moments, and last.
+    /// Held briefly, and acquired after all other locks.
     pub(super) agenda: Mutex<Agenda>,
-    /// Held by whoever has taken stretches of the agenda.
+    /// Held during a search for expired keys, which checks spans out of the expiry index.
     pub(super) search: Mutex<()>,
-    /// Of its open burst, as last counted.
+    /// The last reported size of the group's open apply batch.
     open_bytes: AtomicUsize,
 }
 
@@ -121,7 +123,7 @@ impl Fronts {
         }
     }
 
-    /// The open burst of the group holds so much now.
+    /// Records the current size of a group's open apply batch.
     pub(super) fn count(&self, slot: &Slot, now: usize) {
         let before = slot.open_bytes.swap(now, Ordering::Relaxed);
         self.open_bytes.fetch_add(now, Ordering::Relaxed);
@@ -133,14 +135,14 @@ impl Fronts {
         slot.map_or(0, |slot| slot.open_bytes.load(Ordering::Relaxed))
     }
 
-    /// Of all but `others`.
+    /// Returns the total size of the open apply batches of all groups except `excluded`.
     pub(super) fn open_bytes_without(&self, others: &[u32]) -> usize {
         let total = self.open_bytes.load(Ordering::Relaxed);
         let of_others = others.iter().map(|group| self.open_bytes(*group));
         total.saturating_sub(of_others.sum())
     }
 
-    /// The group that holds most of it, except `others`.
+    /// Returns the group with the largest open apply batch, ignoring `excluded`.
     pub(super) fn fullest_without(&self, others: &[u32]) -> Option<u32> {
         let groups = self.groups.lock();
         let groups = groups.iter().filter(|(group, _)| !others.contains(group));
@@ -148,7 +150,7 @@ impl Fronts {
         fullest.map(|(group, _)| *group)
     }
 
-    /// None: somebody is at work, and they cannot be counted now.
+    /// Returns the number of sessions in all groups, or `None` if a group's lock is held.
     pub(super) fn sessions(&self) -> Option<usize> {
         let slots: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = slots.iter().map(|slot| slot.front.try_lock());

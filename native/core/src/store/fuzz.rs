@@ -1,7 +1,9 @@
-//! Fuzzers of the store's rows, and of a small store that gets any batch, any read, and any row that a snapshot may bring.
+//! Fuzz targets for the store's row decoders, and for a small store that receives arbitrary
+//! batches, reads and snapshot rows.
 //!
-//! Reaches: drafts.rs history.rs keys.rs log_base.rs redis.rs sessions.rs state.rs Stored::decode decode_head decode_answer
-//! decode_applied parcel.rs Item::decode Parcel::decode
+//! Reaches: staged_sessions.rs change_log.rs keys.rs log_base.rs redis.rs sessions.rs
+//! group_state.rs payload.rs StoredValue::decode parse_if_live decode_session decode_applied_batch
+//! decode_applied decode_row decode_items decode_lock_requests TxnItem::decode TxnPayload::decode
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -78,16 +80,16 @@ pub(crate) const FORGED: Decoder = Decoder::new("forged-row", sample_rows, |byte
 
 const GROUP: u32 = 1;
 const STORE_BYTES: usize = 16 << 20;
-/// After so many the store is made anew: what was overwritten piles up in it.
+/// The store is recreated after this many inputs, because overwritten rows accumulate in it.
 const USES_MAX: usize = 2_000;
 
-/// `| length of the key u8 | key, with its space | value |`
+/// Splits `| key length u8 | key, including its keyspace id | value |`.
 fn key_and_value(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first()?;
     rest.split_at_checked(usize::from(length).max(SPACE_BYTES))
 }
 
-/// The value is given to each decoder, whatever its key says.
+/// Passes the value to every decoder, regardless of the key.
 fn row(bytes: &mut [u8]) -> bool {
     let Some((key, value)) = key_and_value(bytes) else {
         return false;
@@ -118,7 +120,7 @@ fn row(bytes: &mut [u8]) -> bool {
     Store::is_row(&key[SPACE_BYTES..], value)
 }
 
-/// A record of an unknown kind follows, so that all is undone.
+/// Executes `batches`, followed by a record of an unknown kind, whose error reverts the whole call.
 fn evaluate(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
     let records = [
         sample_record(KIND_COMMANDS, 2, &payload_of(batches)),
@@ -135,13 +137,13 @@ fn evaluate(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreErro
         mode,
         &mut Vec::new(),
     ) {
-        Ok(_) => store.write(GROUP, false).map(drop), // it was too large to go on
+        Ok(_) => store.write(GROUP, false).map(drop), // a full apply batch ended the call early
         Err(StoreError::Log { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// It is taken for each kind of read. No request makes a sound store call itself damaged.
+/// Tries `request` as each kind of read. No request may make a healthy store report corruption.
 fn answer(store: &Store, request: &[u8]) -> bool {
     let (view, [mut read, mut page, mut changes]) =
         (store.view(GROUP).unwrap(), [const { Vec::new() }; 3]);
@@ -169,7 +171,7 @@ fn answer(store: &Store, request: &[u8]) -> bool {
     answers.iter().any(Result::is_ok)
 }
 
-/// One row has another value. The store may call itself damaged, and may not panic.
+/// Replaces the value of one row. The store may report corruption, but must not panic.
 fn forged(store: &Store, bytes: &[u8]) -> bool {
     thread_local!(static BATCHES: Samples = sample_batches());
     let (db, (key, value)) = (&store.database.db, key_and_value(bytes).unwrap());
@@ -187,9 +189,9 @@ fn forged(store: &Store, bytes: &[u8]) -> bool {
     changes.is_ok()
 }
 
-/// Every input finds the same state.
+/// Runs `action` on a store that has the same state for every input.
 fn with_store<R>(work: impl FnOnce(&Store) -> R) -> R {
-    // Not dropped with its thread: RocksDB's own thread-locals may be gone by then.
+    // Not dropped at thread exit, because RocksDB's own thread-locals may already be destroyed.
     thread_local!(static KEPT: Cell<Option<(ManuallyDrop<Store>, usize)>> = const { Cell::new(None) });
     let kept = KEPT
         .take()

@@ -1,14 +1,17 @@
-//! The last changes of a group, for those who watch: one stream of bytes, stored in pages among the group's own rows. So it is the
-//! same on every replica, outlives restarts, and travels in snapshots. A position is a count of its bytes.
+//! The change log of a group, from which watches are served. It is one byte stream, stored in pages
+//! among the group's rows, so it is identical on all replicas, survives restarts and is included in
+//! snapshots. A position is a byte offset in the stream.
 //!
-//! It is kept only while somebody asks for that now and then: who never watches pays nothing.
+//! Changes are recorded only while watchers keep renewing their interest, so a group without
+//! watchers pays nothing.
 //!
-//! SAFETY: a watcher misses nothing unnoticed.
-//! Claim:   between a position that is not below `floor` and `end` stands every change since that position was handed out.
-//! Why:     positions are handed out by `keep`, and by reading on from there. The first change that is not recorded after that
-//!          moves `floor` behind all of them.
-//! Rests:   pages and head are written in one batch with the changes themselves.
-//! Checked: tests/store/history.rs
+//! SAFETY: a watcher never misses a change silently.
+//! Claim:   if a position is at or above `floor`, the log between it and `end` holds every change
+//!          since the position was issued.
+//! Why:     positions come from `extend_recording`, or from reading forward from such a position.
+//!          The first change that is not recorded moves `floor` past all of them.
+//! Assumes: the pages and the head are written in the same write batch as the changes themselves.
+//! Tested:  tests/store/history.rs
 
 use super::StoreError;
 use super::database::Database;
@@ -22,7 +25,7 @@ use crate::generated::command::eraft::command::ChangeHeader;
 pub(super) const PAGE_BYTES: u64 = HISTORY_PAGE_BYTES as u64;
 pub(super) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>();
 
-/// `ChangeHeader.kind`.
+/// The values of `ChangeHeader.kind`.
 pub(super) mod change {
     pub const PUT: u8 = 1;
     pub const DELETE: u8 = 2;
@@ -32,7 +35,7 @@ pub(super) mod change {
     pub const MESSAGE: u8 = 6;
 }
 
-/// `ChangeHeader.cause`.
+/// The values of `ChangeHeader.cause`.
 pub(super) mod cause {
     pub const EXPIRED: u8 = 1;
 }
@@ -60,21 +63,23 @@ impl Change<'_> {
     }
 }
 
-/// Stored as five numbers, u64 LE, in this order.
+/// The bounds and retention state of a change log. Stored as five little-endian u64 values, in
+/// field order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// What stood before it is gone.
+    /// The oldest position that is still readable.
     pub(super) floor: u64,
     pub(super) end: u64,
-    /// The log time until which changes are recorded; 0: they are not.
+    /// The log time until which changes are recorded. Zero if recording is off.
     kept_until: u64,
-    /// Where it ended at the log time `marked_at`: the next floor.
+    /// The value of `end` at the log time `next_floor_time`. It becomes `floor` one retention
+    /// period later.
     mark: u64,
     marked_at: u64,
 }
 
 impl Head {
-    /// `row` None: nobody has ever asked for a history.
+    /// Decodes the head row. `row` is `None` if the group has never been watched.
     pub(super) fn decode(row: Option<&[u8]>) -> Result<Head, StoreError> {
         let row = row.unwrap_or(&[0; HISTORY_HEAD_BYTES]);
         let numbers = <[[u8; 8]; 5]>::try_from(row.as_chunks().0).ok();
@@ -86,7 +91,7 @@ impl Head {
                 mark,
                 marked_at,
             }),
-            _ => Err(StoreError::damaged("a history in another form")),
+            _ => Err(StoreError::damaged("the head row of the change log is malformed")),
         }
     }
 
@@ -102,7 +107,8 @@ impl Head {
     }
 }
 
-/// A page is `| where its first change begins, u16 LE; 65535: none does | bytes … |`. Returns that as a position, and the bytes.
+/// Parses a page: `| offset of the first change that begins in it, u16 LE, or 65535 for none |
+/// bytes … |`. Returns the position of that change, and the bytes.
 pub(super) fn open_page(
     number: u64,
     row: Option<&[u8]>,
@@ -114,19 +120,19 @@ pub(super) fn open_page(
             let start = u64::from(u16::from_le_bytes(start));
             Ok(((start < PAGE_BYTES).then_some(from + start), bytes))
         }
-        _ => Err(StoreError::damaged("a history that lacks a page")),
+        _ => Err(StoreError::damaged("a page of the change log is missing or has the wrong length")),
     }
 }
 
-/// The end of a history, as the open burst has it.
+/// The in-memory end of a change log, including the changes of the open apply batch.
 #[derive(Default)]
 pub(super) struct History {
     head: Head,
-    /// As of the last burst that was closed.
+    /// The head as of the last closed apply batch.
     closed: Head,
-    /// From the beginning of the page in which that ended.
+    /// The bytes from the start of the page that contains `closed_head.end`.
     tail: Vec<u8>,
-    /// Where the first change begins in each of these pages that has one.
+    /// For each page of `tail` in which a change begins, the position of the first such change.
     starts: Vec<u64>,
 }
 
@@ -153,7 +159,7 @@ impl History {
         })
     }
 
-    /// That of a group which is split off: empty, and kept as long as this one.
+    /// Returns an empty change log for a split child. It records for as long as this one does.
     pub(super) fn of_part(&self) -> History {
         let mut part = History::default();
         part.head.kept_until = self.head.kept_until;
@@ -173,13 +179,15 @@ impl History {
         self.head.kept_until != 0
     }
 
-    /// Has changes recorded from `time` on. Returns the position of the next one.
+    /// Records changes for one retention period after `time`. Returns the position of the next
+    /// change.
     pub(super) fn keep(&mut self, time: u64) -> u64 {
         self.head.kept_until = time + HISTORY_MS as u64;
         self.head.end
     }
 
-    /// Forgets what is old by `time`: a change stays for once to twice `HISTORY_MS`.
+    /// Advances `floor` past old changes. A change is retained for between one and two retention
+    /// periods.
     pub(super) fn age(&mut self, time: u64) {
         let head = &mut self.head;
         if head.floor < head.end && time.saturating_sub(head.marked_at) >= HISTORY_MS as u64 {
@@ -207,7 +215,8 @@ impl History {
             .max(head.end.saturating_sub(HISTORY_BYTES_MAX as u64));
     }
 
-    /// A change is not recorded: no position so far is of any use.
+    /// Called when a change is not recorded. Turns recording off, and invalidates all positions
+    /// issued so far.
     pub(super) fn break_off(&mut self) {
         if self.is_kept() {
             let end = (self.head.end + 1).next_multiple_of(PAGE_BYTES);
@@ -224,7 +233,8 @@ impl History {
         self.head = before;
     }
 
-    /// Adds to `batch` what has changed. The pages from that of `floor` to that of `end` are stored then, wherever bursts have ended.
+    /// Adds the changed head and pages to `batch`, and deletes obsolete pages. Afterwards exactly
+    /// the pages from `floor` to `end` are stored, regardless of apply batch boundaries.
     pub(super) fn close(&mut self, home: u32, batch: &mut Representation) {
         let (head, before) = (self.head, self.closed);
         if head == before {

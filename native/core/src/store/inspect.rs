@@ -1,4 +1,4 @@
-//! What a closed store holds, told without changing it.
+//! Read-only inspection of a store that is not running.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::options::StoreOptions;
 use super::state::{State, groups_of};
 use super::{Applied, Scope, StoreError};
 
-/// One group of a store, as flushed.
+/// A summary of one group's flushed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredGroup {
     pub group: u32,
@@ -18,11 +18,11 @@ pub struct StoredGroup {
     pub applied: Applied,
     pub keys: u64,
     pub sessions: u64,
-    /// Of keys and values, without compression.
+    /// The uncompressed size of keys and values.
     pub bytes: u64,
 }
 
-/// Opens the store for reading alone: no file is written, not even RocksDB's own log. Reads everything.
+/// Opens the store read-only and scans every group. Writes no file, not even RocksDB's info log.
 pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
     let mut options = StoreOptions::default().database(&Haste::default())?;
     options.create_if_missing(false);

@@ -1,4 +1,5 @@
-//! A journal: values that are numbered without gaps, in the order of the log. State machines of users are fed from one.
+//! The journal command, which numbers values consecutively in log order. Replicated state machines
+//! read their input from a journal.
 
 use super::StoreError;
 use super::burst::Burst;
@@ -6,7 +7,8 @@ use super::rows::{OK, OVER_LIMIT, Outcome};
 use crate::command::{Command, kind};
 
 impl Burst<'_> {
-    /// Increments the key, and puts the value under the key and its new number, u64 big-endian.
+    /// Increments the counter at the command's key. Then stores the value under that key followed
+    /// by the new number, as a big-endian u64.
     pub(super) fn journal(
         &mut self,
         command: &Command<'_>,

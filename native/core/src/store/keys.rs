@@ -1,26 +1,36 @@
-//! Where things stand in RocksDB, and how values look. Frozen: docs/log-format.md, "State machine".
+//! The layout of RocksDB keys and values. The format is frozen: see docs/log-format.md, "State
+//! machine".
 //!
 //! ```text
-//! key    | space u32 BE | kind u8 | rest …
-//! value  | version u8 = 1 | revision u64 LE | bytes …          (kind 3, data)
-//!        | version u8 = 2 | revision u64 LE | expires, log time, u64 LE | bytes …
+//! key    | keyspace id u32 BE | kind u8 | suffix …
+//! value  | version u8 = 1 | revision u64 LE | bytes …
+//!        | version u8 = 2 | revision u64 LE | expiry log time u64 LE | bytes …
+//!
+//! kind         suffix (numbers are big-endian)   contents
+//! 1 metadata   "identity"                        format version, cluster and node
+//! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
+//!              "installed" group u32             pending `LogBase`
+//!              "removed" group u32               tombstone
+//! 2 session    "b" or "l", lock id, chunk u32    imported or prepared transaction lock
+//!              "h" session u64                   session
+//!              "r" session u64, sequence u64     stored results of one batch
+//!              "users"                           the cluster's users, as a value
+//!              "w"                               head of the change log
+//!              "x" page u64                      page of the change log
+//! 3 data       the client's key                  a value
+//! 4 timer      the client's key                  a version 1 value; its revision is the due time
 //! ```
-//! kind 1, metadata, in space 0 alone: rest `identity`, or, with the group's number u32 BE behind it, `group` (its state: where, and
-//! how far), `installed` (where its log begins) or `removed` (which replicas are gone). kind 2, sessions: rest `h` ‖ id u64 BE (the session), or `r` ‖ id u64 BE ‖ sequence u64 BE (one stored result).
-//! Beside them loans, `b` and `l` (`loans/ledger.rs`); `users`, a value as those of kind 3; then the group's history: `w` (where it begins and ends), `x` ‖ number u64 BE (a page).
-//! kind 3, data: rest is the client's key. kind 4, timers: the same key, and a value of version 1 whose revision is a log time.
 
 use super::loans::{BORROWED, LENT, is_loan_row};
 use super::sessions::is_session;
 use super::{Scope, StoreError};
 use crate::command::limits;
 
-/// Of the space, at the front of a key.
 pub(super) const SPACE_BYTES: usize = 4;
 pub(super) const PREFIX_BYTES: usize = 5;
 const VALUE_LASTS: u8 = 1;
 const VALUE_EXPIRES: u8 = 2;
-/// When a key without a time to live expires.
+/// The expiry time of a key without a TTL.
 pub(super) const NEVER: u64 = u64::MAX;
 
 const KIND_METADATA: u8 = 1;
@@ -34,7 +44,7 @@ pub(super) const USERS: &[u8] = b"users";
 pub(super) const HISTORY_HEAD: u8 = b'w';
 const HISTORY_PAGE: u8 = b'x';
 pub(super) const HISTORY_HEAD_BYTES: usize = 40;
-/// The last page is written again with each burst, so they are small.
+/// Pages are small because every apply batch rewrites the last one.
 pub(super) const HISTORY_PAGE_BYTES: usize = 4 * 1024;
 
 pub(super) type Prefix = [u8; PREFIX_BYTES];
@@ -44,7 +54,7 @@ const fn prefix(space: u32, kind: u8) -> Prefix {
     [a, b, c, d, kind]
 }
 
-/// Before every key of a client.
+/// Returns the prefix of all client keys in a keyspace.
 pub(super) const fn data_prefix(space: u32) -> Prefix {
     prefix(space, KIND_DATA)
 }
@@ -53,7 +63,7 @@ pub(super) const fn timer_prefix(space: u32) -> Prefix {
     prefix(space, KIND_TIMER)
 }
 
-/// Where a row stands that was handed out without its space: its prefix, and what follows that.
+/// Maps an exported row key, which has no keyspace id, to its local prefix and its suffix.
 pub(super) fn standing(row: &[u8], data: u32, home: u32) -> (Prefix, &[u8]) {
     let (kind, rest) = row.split_at(PREFIX_BYTES - SPACE_BYTES);
     let space = match kind {
@@ -67,33 +77,31 @@ pub(super) const fn session_prefix(space: u32) -> Prefix {
     prefix(space, KIND_SESSION)
 }
 
-/// Before what the store knows of itself and of its groups.
+/// The prefix of the metadata rows of the store and its groups.
 pub(super) const METADATA: Prefix = prefix(0, KIND_METADATA);
 
-/// A range of RocksDB's keys: the first one, and the one behind the last.
+/// A range of RocksDB keys: the inclusive start and the exclusive end.
 pub(super) type Rows = (Vec<u8>, Vec<u8>);
 
-/// Where the sessions of a group stand.
+/// Returns the range of a group's sessions, change log, transaction locks and users row.
 pub(super) fn session_rows(home: u32) -> Rows {
     (session_prefix(home).to_vec(), data_prefix(home).to_vec())
 }
 
-/// Where the client keys of a scope stand.
 pub(super) fn data_rows(data: u32, scope: &Scope) -> Rows {
     range_rows(data, &scope.start, &scope.end)
 }
 
-/// Those of a range. An empty `end` is behind every key.
+/// Returns the data rows for the client keys in `[first, end)`. An empty `end` is unbounded.
 pub(super) fn range_rows(data: u32, first: &[u8], end: &[u8]) -> Rows {
     rows_of(data, KIND_DATA, first, end)
 }
 
-/// Where the timers of a range stand.
+/// Returns the timer rows for the client keys in `[first, end)`.
 pub(super) fn timer_rows(data: u32, first: &[u8], end: &[u8]) -> Rows {
     rows_of(data, KIND_TIMER, first, end)
 }
 
-/// All that goes with the keys of a scope: data, then timers.
 pub(super) fn keyed_rows(data: u32, scope: &Scope) -> [Rows; 2] {
     [
         data_rows(data, scope),
@@ -110,12 +118,12 @@ fn rows_of(space: u32, kind: u8, first: &[u8], end: &[u8]) -> Rows {
     ([&front[..], first].concat(), end)
 }
 
-/// Before every key of a space.
+/// Returns a key that sorts before every row of the keyspace.
 pub(super) const fn space_begin(space: u32) -> Prefix {
     prefix(space, 0)
 }
 
-/// Behind every key of a space.
+/// Returns a key that sorts after every row of the keyspace.
 pub(super) const fn space_end(space: u32) -> Prefix {
     prefix(space, u8::MAX)
 }
@@ -125,7 +133,7 @@ const STATE: [u8; 5] = *b"group";
 const INSTALLED: [u8; 9] = *b"installed";
 const REMOVED: [u8; 7] = *b"removed";
 
-/// Behind `METADATA`: where a group's rows stand, and how far it is applied.
+/// Returns the key suffix, after `METADATA`, of a group's `GroupState`.
 pub(super) fn state_key(group: u32) -> [u8; 9] {
     let mut key = [0; 9];
     key[..5].copy_from_slice(&STATE);
@@ -133,13 +141,13 @@ pub(super) fn state_key(group: u32) -> [u8; 9] {
     key
 }
 
-/// The group whose state stands under this key.
+/// Returns the group id if `key` is the full key of a `GroupState`.
 pub(super) fn group_of_state(key: &[u8]) -> Option<u32> {
     let group = key.strip_prefix(&METADATA)?.strip_prefix(&STATE)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Behind `METADATA`: what is to be done because a state was installed.
+/// Returns the key suffix, after `METADATA`, of a group's pending `LogBase`.
 pub(super) fn installed_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
     key[..9].copy_from_slice(&INSTALLED);
@@ -147,13 +155,13 @@ pub(super) fn installed_key(group: u32) -> [u8; 13] {
     key
 }
 
-/// The group whose note stands under this key.
+/// Returns the group id if `key` is the full key of a pending `LogBase`.
 pub(super) fn group_of_note(key: &[u8]) -> Option<u32> {
     let group = key.strip_prefix(&METADATA)?.strip_prefix(&INSTALLED)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Behind `METADATA`: which replicas of a group were removed from this node.
+/// Returns the key suffix, after `METADATA`, of a group's `Tombstone`.
 pub(super) fn tombstone_key(group: u32) -> [u8; 11] {
     let mut key = [0; 11];
     key[..7].copy_from_slice(&REMOVED);
@@ -161,20 +169,20 @@ pub(super) fn tombstone_key(group: u32) -> [u8; 11] {
     key
 }
 
-/// The group whose tombstone stands under this key.
+/// Returns the group id if `key` is the full key of a `Tombstone`.
 pub(super) fn group_of_tombstone(key: &[u8]) -> Option<u32> {
     let group = key.strip_prefix(&METADATA)?.strip_prefix(&REMOVED)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Behind the prefix of sessions.
+/// Returns the key suffix, after `session_prefix`, of a session.
 pub(super) fn session_head(id: u64) -> [u8; 9] {
     let mut key = [SESSION_HEAD; 9];
     key[1..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
-/// Behind the prefix of sessions.
+/// Returns the key suffix, after `session_prefix`, of a batch's stored results.
 pub(super) fn session_result(id: u64, sequence: u64) -> [u8; 17] {
     let mut key = [SESSION_RESULT; 17];
     key[1..9].copy_from_slice(&id.to_be_bytes());
@@ -182,14 +190,14 @@ pub(super) fn session_result(id: u64, sequence: u64) -> [u8; 17] {
     key
 }
 
-/// Behind the prefix of sessions.
+/// Returns the key suffix, after `session_prefix`, of a change log page.
 pub(super) fn history_page(number: u64) -> [u8; 9] {
     let mut key = [HISTORY_PAGE; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
-/// Could these stand in a store, behind a space?
+/// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
 pub(super) fn check_row(key: &[u8], value: &[u8]) -> bool {
     match key {
         [KIND_SESSION, SESSION_HEAD, id @ ..] => id.len() == 8 && is_session(value),
@@ -211,11 +219,11 @@ fn is_value(row: &[u8]) -> bool {
     Stored::open(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
 }
 
-/// A value with what stands before it.
+/// A client's value, with the fields of its header.
 #[derive(Clone, Copy)]
 pub(super) struct Stored<'v> {
     pub(super) revision: u64,
-    /// The log time from which on it is absent.
+    /// The log time at which the key expires, or `NEVER`.
     pub(super) expires: u64,
     pub(super) bytes: &'v [u8],
 }
@@ -223,10 +231,10 @@ pub(super) struct Stored<'v> {
 impl<'v> Stored<'v> {
     #[inline]
     pub(super) fn open(row: &'v [u8]) -> Result<Stored<'v>, StoreError> {
-        Stored::decode(row).ok_or_else(|| StoreError::damaged("a value without its header"))
+        Stored::decode(row).ok_or_else(|| StoreError::damaged("a value has a missing or invalid header"))
     }
 
-    /// None: it has expired by this log time.
+    /// Parses a row. Returns `None` if it has expired by the log time `time`.
     #[inline]
     pub(super) fn open_at(row: &'v [u8], time: u64) -> Result<Option<Stored<'v>>, StoreError> {
         Ok(Some(Stored::open(row)?).filter(|stored| stored.expires > time))
@@ -248,7 +256,7 @@ impl<'v> Stored<'v> {
         })
     }
 
-    /// What stands before its bytes, and how long that is.
+    /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
     pub(super) fn header(&self) -> ([u8; 17], usize) {
         let (version, length) = match self.expires {
@@ -262,7 +270,7 @@ impl<'v> Stored<'v> {
     }
 }
 
-/// A little-endian number, and what follows it.
+/// Splits a little-endian u64 off the front of `bytes`.
 #[inline]
 pub(super) fn take_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;

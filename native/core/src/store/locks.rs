@@ -1,14 +1,18 @@
-//! Locks. One that is held is a key that expires: its value is the holder's, its revision the token. Who holds it and who waits stands
-//! in its timer, so that no split parts them:
+//! The client-facing distributed locks. A held lock is a key with a TTL: the holder chooses its
+//! value, and its revision is the fencing token. The holder and the wait queue are stored in the
+//! key's timer row, so a split keeps them with the key:
 //!
 //! ```text
-//! | holder's claim, 16 bytes | token u64 | then for each waiter: claim, 16 bytes | log time at which its place is lost, u64 |
+//! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes | expiry log time u64 |
 //! ```
-//! SAFETY: a lock has one holder, and each later one has a higher token.
-//! Claim:   it is given only while its key is absent; renewed and released only by the claim that it was given to.
-//! Why:     a claim holds it as long as the key lives with the revision that the claim got. Revisions of a key only rise.
-//! Rests:   a part of a split counts on from the revisions of the whole; a restored cluster from far behind its backup.
-//! Checked: tests/store/locks.rs
+//! SAFETY: a lock has at most one holder, and each later holder has a higher token.
+//! Claim:   a lock is granted only while its key is absent. Only the request that acquired it can
+//!          renew or release it.
+//! Why:     a request holds the lock exactly while the key is live with the revision that the
+//!          request received. The revisions of a key only increase.
+//! Assumes: a split child continues from its parent's revision, and a restored cluster starts far
+//!          above the revision of its backup.
+//! Tested:  tests/store/locks.rs
 
 use super::StoreError;
 use super::burst::Burst;
@@ -17,24 +21,24 @@ use super::keys::{NEVER, take_u64};
 use super::rows::Outcome;
 use crate::command::{CLAIM_BYTES, Command, kind};
 
-/// Of one lock. Each of them has the whole queue written when it renews its place.
+/// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;
 
-/// Drawn by whoever asks for a lock: a request that is repeated finds its place by it.
+/// A random id that the client chooses. It lets a retried request keep its position in the queue.
 type Claim = [u8; CLAIM_BYTES];
 
-/// A lock as of this record.
+/// The state of a lock at the current record.
 pub(super) struct Queue {
-    /// Revision and end of its key; None: it is free.
+    /// The revision and expiry time of the lock's key, or `None` if the lock is free.
     key: Option<(u64, u64)>,
-    /// None with a key: that was written like any other one.
+    /// `None` if the lock is free, or if an ordinary write created its key.
     holder: Option<Claim>,
-    /// In order, each with the end of its place.
+    /// The waiters in FIFO order, each with the log time at which its position expires.
     waiters: Vec<(Claim, u64)>,
 }
 
 impl Burst<'_> {
-    /// lock, renew and unlock.
+    /// Executes a lock, renew or unlock command.
     pub(super) fn lock(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
         if let Some(refused) = self.work.refusal() {
             self.rows.outcome(refused);
@@ -76,7 +80,7 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// Gives the claim a place, or lets it keep the one that it has.
+    /// Adds the request to the queue, or extends the expiry time of its existing position.
     fn wait(&mut self, queue: &mut Queue, claim: Claim, expires: u64) {
         let count = queue.waiters.len();
         match queue
@@ -86,12 +90,12 @@ impl Burst<'_> {
         {
             Some((_, end)) => *end = expires,
             None if count < WAITERS_MAX => queue.waiters.push((claim, expires)),
-            None => {} // it asks again like the others
+            None => {} // the queue is full; the client will retry
         }
         self.tell_position();
     }
 
-    /// Without whoever's time is over.
+    /// Loads the state of a lock, and drops an expired holder and expired waiters.
     pub(super) fn queue(&mut self, name: &[u8], revision: u64) -> Result<Queue, StoreError> {
         let key = self.reap(name, revision)?;
         let timer = self.timer(name)?;
@@ -111,7 +115,8 @@ impl Burst<'_> {
         })
     }
 
-    /// Sets the timer to when the key ends, or else the place of the first waiter. Calls that one if the lock is free.
+    /// Stores the lock's state in its timer, which is due when the key or the first waiter expires.
+    /// If the lock is free, notifies the first waiter through the change log.
     pub(super) fn keep_queue(&mut self, name: &[u8], queue: &Queue) {
         let first = queue.waiters.first();
         if let (None, Some((claim, _))) = (queue.key, first) {

@@ -1,11 +1,12 @@
-//! Where the log of a group is to begin, because its state did not come from there: noted in the store together with that state,
-//! until the log has it on disk as well.
+//! The point at which a group's log must begin, when its state came from a snapshot or a split
+//! rather than from that log. The store saves it atomically with the state, and keeps it until the
+//! WAL has recorded it durably.
 //!
 //! ```text
-//! 0    1       9      17     25              33           41
-//! | 1 | index | term | time | next revision | conf index | conf … |
+//! 0             1       9      17     25              33           41
+//! | version = 1 | index | term | time | next revision | conf index | conf … |
 //! ```
-//! Little-endian. The conf is the membership to be noted.
+//! Numbers are little-endian. `conf` is the group's encoded membership configuration.
 
 use super::Applied;
 
@@ -23,7 +24,7 @@ pub struct LogBase {
 }
 
 impl LogBase {
-    /// Behind what is applied.
+    /// Returns the base of a log that begins directly after `applied`.
     pub fn behind(applied: &Applied, (conf_index, conf): (u64, Vec<u8>)) -> LogBase {
         LogBase {
             index: applied.index,
@@ -51,11 +52,11 @@ impl LogBase {
         out
     }
 
-    /// None: it has another form.
+    /// Returns `None` if `bytes` is too short or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
         let number =
-            |at: usize| u64::from_le_bytes(fixed[at..at + 8].try_into().expect("eight bytes"));
+            |at: usize| u64::from_le_bytes(fixed[at..at + 8].try_into().expect("the slice has 8 bytes"));
         (fixed[0] == VERSION).then(|| LogBase {
             index: number(1),
             term: number(9),
@@ -66,7 +67,7 @@ impl LogBase {
         })
     }
 
-    /// With the index at which it is noted; None: the group has none.
+    /// Returns the configuration's index and bytes, or `None` if the group has no configuration.
     pub fn conf(&self) -> Option<(u64, Vec<u8>)> {
         (!self.conf.is_empty()).then(|| (self.conf_index, self.conf.clone()))
     }

@@ -1,4 +1,4 @@
-//! Where the store of a test or a simulation keeps its files, and the faults that it can be given.
+//! An in-memory file system with fault injection, for the stores of tests and the simulator.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use rocksdb::{DB, Env, Options};
 use super::StoreError;
 use crate::command::limits;
 
-/// Files in memory that outlive the store: reopening finds what was flushed, as after a crash. For tests.
+/// In-memory files that outlive the store. A reopened store finds only flushed data, as after a
+/// crash.
 #[derive(Clone)]
 pub struct MemoryDisk {
     pub(super) env: Env,
-    /// Where its files lie in `env`, which it shares with its copies.
+    /// The directory of this disk's files in `env`, which is shared with its copies.
     root: PathBuf,
     copies: Arc<AtomicU32>,
     refusals: Arc<AtomicU32>,
@@ -23,14 +24,14 @@ pub struct MemoryDisk {
     sessions_max: Arc<AtomicUsize>,
 }
 
-/// Bytes that tables may take, and whether a flush has met the end of them since.
+/// The capacity for table files in bytes, and whether the last flush exceeded it.
 struct Space {
     capacity: AtomicU64,
     full: AtomicBool,
 }
 
 impl MemoryDisk {
-    /// An empty one. Clones are the same disk.
+    /// Creates an empty disk. Clones refer to the same disk.
     pub fn new() -> Result<MemoryDisk, StoreError> {
         Ok(MemoryDisk::within(
             Env::mem_env()?,
@@ -54,7 +55,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Another disk with what the store in `path` has flushed, at the same path. Nobody may have that store open.
+    /// Returns a new disk with a copy of the flushed data of the store at `path`. That store must
+    /// be closed.
     pub(crate) fn copy(&self, path: &Path) -> Result<MemoryDisk, StoreError> {
         let copy = self.copies.fetch_add(1, Ordering::Relaxed);
         let root = PathBuf::from(format!("/copy-{copy}"));
@@ -66,12 +68,13 @@ impl MemoryDisk {
         Ok(copied)
     }
 
-    /// Where a store that is opened at `path` lies among the files.
+    /// Maps a store's path to its location in `env`.
     pub(super) fn place(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Stores that are opened from now on keep so many sessions of a group. All replicas of a cluster must keep as many.
+    /// Sets the session limit per group for stores opened later. All nodes of a cluster must use
+    /// the same limit.
     pub fn set_sessions_max(&self, sessions: usize) {
         self.sessions_max.store(sessions, Ordering::Relaxed);
     }
@@ -80,48 +83,49 @@ impl MemoryDisk {
         self.sessions_max.load(Ordering::Relaxed)
     }
 
-    /// Limits the bytes of all tables. A flush that would exceed them fails, and after it every write does, as RocksDB does
-    /// it on a full disk, until there is more space. What RocksDB flushes by itself is not limited.
+    /// Limits the total size of table files. A flush that would exceed the limit fails, and then
+    /// all writes fail until the limit is set again, like RocksDB on a full disk. Flushes that
+    /// RocksDB starts itself are not limited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         let bytes = bytes.unwrap_or(u64::MAX);
         self.space.capacity.store(bytes, Ordering::Relaxed);
         self.space.full.store(false, Ordering::Relaxed);
     }
 
-    /// Whether there is no space for tables of so many bytes.
+    /// Records and returns whether table files of `bytes` would exceed the capacity.
     pub(super) fn refuses_tables(&self, bytes: u64) -> bool {
         let full = bytes > self.space.capacity.load(Ordering::Relaxed);
         self.space.full.store(full, Ordering::Relaxed);
         full
     }
 
-    /// Whether the last flush found no space.
+    /// Returns true if the last flush ran out of space.
     pub(super) fn is_full(&self) -> bool {
         self.space.full.load(Ordering::Relaxed)
     }
 
-    /// The next `count` writes into the store fail.
+    /// Makes the next `count` writes to the store fail.
     pub fn refuse_writes(&self, count: u32) {
         self.refusals.store(count, Ordering::Relaxed);
     }
 
-    /// The next `count` flushes fail. What RocksDB flushes by itself does not.
+    /// Makes the next `count` flushes fail. Flushes that RocksDB starts itself are not affected.
     pub fn refuse_flushes(&self, count: u32) {
         self.flush_refusals.store(count, Ordering::Relaxed);
     }
 
-    /// Whether the write that comes now is one of those.
+    /// Consumes one injected write failure, if any remains.
     pub(super) fn refuses(&self) -> bool {
         take_one(&self.refusals)
     }
 
-    /// The same, of flushes.
+    /// Consumes one injected flush failure, if any remains.
     pub(super) fn refuses_flush(&self) -> bool {
         take_one(&self.flush_refusals)
     }
 }
 
-/// False when there is none left.
+/// Decrements `count`. Returns false if it was already zero.
 fn take_one(count: &AtomicU32) -> bool {
     let less = |count: u32| count.checked_sub(1);
     let relaxed = Ordering::Relaxed;

@@ -1,46 +1,51 @@
-//! The state machine: what the log says, in RocksDB.
+//! The key-value state machine, on RocksDB. Start reading at `store.rs`.
 //!
 //! ```text
-//! store      one database: open, evaluate, write, read, scan, flush
-//! ├── burst        evaluates consecutive records, in log order
-//! │   ├── evaluate, transact, delete_range   what each command does
-//! │   ├── current                            what a key holds by now
-//! │   ├── expiry, locks                      what lasts for a time
-//! │   ├── loans                              transactions over several groups
-//! │   ├── redis                              requests of Redis clients
-//! │   ├── recording                          what goes into the history
-//! │   ├── journal                            numbered values
-//! │   ├── users                              the row with the users of the cluster
-//! │   ├── work                               what a record may cost
-//! │   └── rows, answers                      results
-//! ├── open_burst   what is evaluated and not yet handed to be written
-//! │   ├── overlay                            what it has done to keys
-//! │   ├── drafts                             what it has done to sessions
-//! │   ├── history                            the last changes, for watchers
-//! │   ├── emptied                            ranges in which nothing is left
-//! │   └── representation                     all of it, as one WriteBatch
-//! ├── sessions     the session table and its stored form
-//! ├── flush                                  from memory to the disk
-//! ├── export, replace                        all of a group, out of the store and into it
-//! ├── split, removal, union                  groups come and go
-//! ├── published                              what everybody may ask: the groups, and how far they are
-//! │   └── place, spaces                      which keys a group has, and where its rows stand
-//! ├── state, log_base, unowned               a group as it is stored, where its log begins, what nobody has any more
-//! ├── inspect                                what a closed store holds
-//! ├── read, scan, view, views                one snapshot, two tiers, pinned views
-//! ├── changes                                pages of the history
-//! ├── expired, agenda                        finds keys whose time is over
-//! ├── weigh                                  how much a group holds, to split it by
-//! ├── digest                                 the whole state, to compare replicas by
-//! └── database, compactions, keys, options, error   RocksDB itself
+//! store                        one database: open, execute, write, read, scan, flush
+//! ├── executor                 executes consecutive records in log order
+//! │   ├── commands, transact, delete_range    the semantics of each command
+//! │   ├── lookup               the current value of a key
+//! │   ├── expiry, locks        TTLs and distributed locks
+//! │   ├── txn                  cross-shard transactions
+//! │   ├── redis                Redis requests
+//! │   ├── change_capture       adds writes to the change log
+//! │   ├── journal              consecutively numbered values
+//! │   ├── users                the row that holds the cluster's users
+//! │   ├── cost                 the cost budget of a record
+//! │   └── results, responses   command results and batch responses
+//! ├── apply_state, apply_batch   effects that are executed but not yet written
+//! │   ├── overlay              writes to keys
+//! │   ├── staged_sessions      changes to sessions
+//! │   ├── change_log           recent changes, for watches
+//! │   └── empty_ranges         ranges that are known to be empty
+//! ├── writer, write_batch      writes apply batches to RocksDB
+//! ├── sessions                 the session table and its encoding
+//! ├── flush                    memtable flushes
+//! ├── export, replace          creating and installing Raft snapshots
+//! ├── split, removal, merge    creating and removing groups
+//! ├── published                the applied state of all groups, for readers
+//! │   └── descriptor, keyspace   a group's key range and key prefixes
+//! ├── group_state, log_base    the metadata rows of a group
+//! ├── orphans                  finds rows that belong to no group
+//! ├── inspect                  read-only inspection of a stopped store
+//! ├── read, scan, watch        point reads, range scans and watch pages
+//! │   ├── read_snapshot, scan_snapshots, cross_shard_snapshots
+//! │   └── row_cache, encode
+//! ├── expiry_search, expiry_index   finds expired keys
+//! ├── size                     measures live data, to choose split keys
+//! ├── digest                   hashes a group's state, to compare replicas
+//! └── database, compaction_throttle, keys, options, error   RocksDB itself
 //! ```
-//! In:   log records, `ReadBatch` and `ScanRequest` bytes.
-//! Out:  `ResultBatch`, `ReadResult` and `ScanPage` bytes; the applied and the flushed index.
-//! Not:  the log, threads, clocks (the caller says what time it is; compactions rest by their own), Raft.
+//! Input: log records, and encoded `ReadBatch` and `ScanRequest` messages.
+//! Output: encoded `ResultBatch`, `ReadResult` and `ScanPage` messages; the applied and flushed
+//! indexes.
+//! Out of scope: the log, threads, Raft and clocks. Callers pass in the time; only compaction
+//! throttling reads a clock.
 //! May import: `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!
-//! Everything that a record changes, sessions and applied index included, is in one WriteBatch without RocksDB's own
-//! log: the Raft log is the log, and what a crash takes from the memtable is applied again. Closing is a crash.
+//! All effects of a record, including sessions and the applied index, go into one `WriteBatch`.
+//! RocksDB's own WAL is disabled: after a crash, the lost memtable contents are applied again from
+//! the Raft log. Closing the store is treated like a crash.
 
 mod agenda;
 mod answers;

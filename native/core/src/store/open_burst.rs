@@ -1,7 +1,8 @@
-//! What has been evaluated since the last burst was closed: the newest part of the state machine, in memory.
+//! The open apply batch: the in-memory effects of all records executed since the previous apply
+//! batch was closed.
 //!
-//! It follows from the committed log alone. So results may be given out before it is written, and after a crash the log makes
-//! it anew.
+//! It depends only on the committed log. Results may therefore be sent before it is written,
+//! because replaying the log after a crash rebuilds it.
 
 use std::sync::Arc;
 
@@ -20,23 +21,25 @@ use crate::command::{BatchView, Split};
 #[derive(Default)]
 pub(super) struct OpenBurst {
     pub(super) overlay: Overlay,
-    /// When keys are to be looked at again: the revision of each write is that log time.
+    /// Writes to timer rows. The `revision` of each write holds the log time at which the timer is
+    /// due.
     pub(super) timers: Overlay,
     pub(super) users: Overlay,
-    /// All of them, and not only those of this burst.
+    /// All transaction locks of the group, not only those that this apply batch changed.
     pub(super) loans: Arc<Loans>,
     pub(super) history: History,
     pub(super) drafts: Drafts,
     pub(super) emptied: Emptied,
-    /// The last record, of this burst or of those before.
+    /// The last executed record, which may belong to an earlier apply batch.
     pub(super) applied: Applied,
-    /// What the last record splits off: the burst is to be written before it takes another one.
+    /// The split that the last record requested. If set, the apply batch must be written before
+    /// another record is executed.
     pub(super) split: Option<Split>,
-    /// Of results that sessions store.
+    /// The size of the results that sessions store for duplicate batches.
     stored_bytes: usize,
 }
 
-/// Where a call of evaluate began.
+/// The state at the start of a `Store::execute` call.
 pub(super) struct Mark {
     keys: [overlay::Mark; 2],
     users: overlay::Mark,
@@ -47,7 +50,8 @@ pub(super) struct Mark {
 }
 
 impl OpenBurst {
-    /// An empty one, behind what `applied` says. `overlay`: a clear one, whose memory is used again.
+    /// Creates an empty apply batch that follows `applied`. `overlay` must be empty; its memory is
+    /// reused.
     pub(super) fn new(
         applied: Applied,
         table: &SessionTable,
@@ -70,12 +74,12 @@ impl OpenBurst {
         }
     }
 
-    /// Sessions as of the last record.
+    /// Returns the number of sessions after the last executed record.
     pub(super) fn sessions(&self) -> usize {
         self.drafts.live()
     }
 
-    /// What it holds in memory, about.
+    /// Returns the approximate memory use.
     pub(super) fn bytes(&self) -> usize {
         self.overlay.held_bytes()
             + self.timers.held_bytes()
@@ -84,7 +88,7 @@ impl OpenBurst {
             + self.stored_bytes
     }
 
-    /// What came of a batch that the drafts have let through.
+    /// Records the results of a client batch that `StagedSessions::admit` accepted.
     pub(super) fn keep(&mut self, batch: &BatchView<'_>, first_revision: u64, rows: &Rows) {
         self.drafts.applied(batch, first_revision, rows);
         if !batch.plain {
@@ -92,7 +96,7 @@ impl OpenBurst {
         }
     }
 
-    /// Where a command begins that may have to be undone.
+    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
     pub(super) fn mark_keys(&self) -> [overlay::Mark; 2] {
         [self.overlay.mark(), self.timers.mark()]
     }
@@ -115,7 +119,7 @@ impl OpenBurst {
         }
     }
 
-    /// The burst is again as `begin` found it.
+    /// Reverts all changes since `begin`.
     pub(super) fn undo(&mut self, mark: Mark) {
         self.drafts.undo();
         self.emptied.undo();
@@ -124,12 +128,15 @@ impl OpenBurst {
         self.loans = mark.loans;
         self.history.undo(mark.history);
         self.applied = mark.applied;
-        self.split = None; // whoever finds one in the burst does not begin
+        self.split = None; // `Store::execute` never starts while a split is pending
         self.stored_bytes = mark.stored_bytes;
     }
 
-    /// Adds history, users and sessions to `batch`; the table takes these over. State, loans, data and timers are left to the caller.
-    /// `spare`: a clear overlay for the burst that follows, which is what comes back first.
+    /// Adds the change log, users and sessions to `batch`, and commits the sessions to `table`. The
+    /// caller adds the group state, transaction locks, data and timers.
+    ///
+    /// Returns the next apply batch, which uses the empty `spare_overlay`, and the data overlay of
+    /// this one.
     pub(super) fn close(
         mut self,
         table: &mut SessionTable,

@@ -1,4 +1,4 @@
-//! How a store is opened.
+//! The options of a store, and the RocksDB configuration derived from them.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, LogLevel,
@@ -11,15 +11,16 @@ use crate::command::limits;
 
 const MIB: u64 = 1024 * 1024;
 
-/// A file that has so many deletions among so many neighbours is merged soon, however few files there are: whoever reads the
-/// first key behind them passes each, as in a queue that is emptied from its front.
+/// RocksDB compacts a file early if any `DELETIONS_WINDOW` consecutive entries contain
+/// `DELETIONS_IN_WINDOW` tombstones. A scan has to skip each tombstone, which is slow for a queue
+/// that is consumed from its head.
 pub(super) const DELETIONS_WINDOW: usize = 8 * 1024;
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
-/// Of the index and the filter of a table.
+/// The partition size of a table file's index and filter.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// Of table blocks.
+/// The compression of table blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     None,
@@ -27,13 +28,14 @@ pub enum Compression {
     Zstd,
 }
 
-/// Limits of apply and of views. The first two are constants of the format: only tests change them.
+/// Limits for apply and for read snapshots. The first two affect replicated results, so only tests
+/// may change them.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLimits {
     pub sessions_max: usize,
     pub delete_range_keys_max: usize,
     pub views_max: usize,
-    /// A pinned view that was not used for so long is released.
+    /// A pinned read snapshot is released after this long without use.
     pub view_idle_ms: u64,
 }
 
@@ -50,18 +52,21 @@ impl Default for StoreLimits {
 
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// Three quarters for table blocks, indexes and filters, the rest for single values that were read lately.
+    /// Three quarters go to the block cache (blocks, indexes and filters), and one quarter to the
+    /// row cache.
     pub cache_bytes: usize,
-    /// Written to before it is flushed. While that lasts, twice as much may come.
+    /// The memtable size at which a flush starts. During the flush, writes may fill another
+    /// memtable of twice this size.
     pub memtable_bytes: usize,
     pub compression: Compression,
     pub max_open_files: i32,
-    /// Threads of RocksDB for flushes and compactions, shared by all stores of the process.
+    /// The number of RocksDB threads for flushes and compactions. All stores of the process share
+    /// them.
     pub background_jobs: i32,
-    /// None: real files.
+    /// The in-memory disk to use, or `None` for real files.
     pub memory: Option<MemoryDisk>,
-    /// Begins the ids of pinned views. Random for each opening, so that no id of another replica, or of this one before
-    /// it was restarted, names a view here.
+    /// The seed for the ids of pinned read snapshots. It must be random for each start, so that an
+    /// id from another node or an earlier start does not match a snapshot here.
     pub view_seed: u64,
     pub limits: StoreLimits,
 }
@@ -82,10 +87,12 @@ impl Default for StoreOptions {
 }
 
 impl StoreOptions {
-    /// The options of the database. Levels begin late because compaction is what a stream of writes pays for.
+    /// Builds the RocksDB options. The level-0 triggers are high because compaction is the main
+    /// cost of sustained writes.
     pub(super) fn database(&self, haste: &Haste) -> Result<Options, StoreError> {
-        // Not among the setters of the crate. What is not flushed is in the Raft log; blocks of a file that is gone leave
-        // the cache with it, which else fills with them where nobody reads.
+        // The crate has no setters for these two options. A flush at shutdown is unnecessary
+        // because the Raft log has the data. Blocks of deleted files are evicted at once, because
+        // they would otherwise fill the cache of a node that serves no reads.
         let mut options = Options::default().get_options_from_string(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
         )?;
@@ -93,8 +100,9 @@ impl StoreOptions {
         options.set_paranoid_checks(true);
         if let Some(memory) = &self.memory {
             options.set_env(&memory.env);
-            // When a compaction ends is chance, and it decides which reads find their blocks in memory. A simulation, which
-            // goes the same way each time, has them as a part of flushes (`Database::flush`).
+            // The timing of background compactions is nondeterministic, and affects which reads hit
+            // the cache. The simulator must be deterministic, so `Database::flush` compacts
+            // synchronously instead.
             options.set_disable_auto_compactions(true);
         } else {
             options.set_compaction_filter_factory(haste.factory());
@@ -105,12 +113,13 @@ impl StoreOptions {
             );
         }
         options.set_max_open_files(self.max_open_files);
-        // Starting the usual 16 takes longer than what they do: opening loads few tables.
+        // Opening loads few tables, so starting the default 16 threads would take longer than their
+        // work.
         options.set_max_file_opening_threads(2);
         options.set_max_background_jobs(self.background_jobs);
         options.set_bytes_per_sync(MIB);
         options.set_avoid_unnecessary_blocking_io(true);
-        // There is one writer: the concurrent memtable insert would only cost.
+        // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         self.memtables_and_levels(&mut options);
         options.set_block_based_table_factory(&self.tables());
@@ -124,15 +133,16 @@ impl StoreOptions {
     }
 
     fn memtables_and_levels(&self, options: &mut Options) {
-        // The engine has a memtable flushed when it holds `memtable_bytes`, and looks first whether the disk has space for it.
-        // RocksDB does so at twice the size, without looking; and after a flush without space it takes no writes for seconds.
+        // The storage engine flushes at `memtable_bytes`, after checking the free disk space.
+        // RocksDB's own limit is twice that, as a fallback: RocksDB does not check the space, and
+        // rejects writes for seconds after a flush fails for lack of it.
         let (size, count) = match self.memory {
             None => (2 * self.memtable_bytes, 2),
             Some(_) => (self.memtable_bytes, 3),
         };
         options.set_write_buffer_size(size);
         options.set_max_write_buffer_number(count);
-        // Spares most misses the search of the skip list, for 1/50 of the memtable.
+        // A Bloom filter of 2% of the memtable size lets most misses skip the skip list search.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.02 * self.memtable_bytes as f64 / size as f64);
         options.set_level_compaction_dynamic_level_bytes(true);
@@ -155,9 +165,10 @@ impl StoreOptions {
     fn block_cache(&self) -> Cache {
         let bytes = self.cache_bytes - self.recent_bytes();
         match self.memory {
-            // Finding a block takes no lock, and moves nothing in a list. 0: its table grows with what it holds.
+            // Lookups in this cache are lock-free and update no LRU list. An entry size of 0 lets
+            // its table grow automatically.
             None => Cache::new_hyper_clock_cache(bytes, 0),
-            // What the clock cache drops is chance, and a simulation must go the same way each time.
+            // The clock cache evicts nondeterministically, and the simulator must be deterministic.
             Some(_) => Cache::new_lru_cache(bytes),
         }
     }
@@ -168,8 +179,8 @@ impl StoreOptions {
         tables.set_format_version(5);
         tables.set_bloom_filter(10.0, false);
         tables.set_whole_key_filtering(true);
-        // In pieces. The whole filter of a table with millions of small rows is more than a shard of the cache holds, and would be read
-        // anew for each key.
+        // Partition indexes and filters. The whole filter of a table with millions of small rows
+        // would not fit into one cache shard, and would be read again for each key.
         tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         tables.set_partition_filters(true);
         tables.set_metadata_block_size(PIECE_BYTES);

@@ -1,10 +1,11 @@
-//! What a burst has written so far, over what RocksDB holds.
+//! The writes of an apply batch, layered over the contents of RocksDB.
 //!
-//! Writes are kept in log order and never changed: the last one of a key counts, and undoing is forgetting the last few. A
-//! burst of blind puts costs one push each; the index of keys is built when a command first looks.
+//! Writes are appended in log order. The last write of a key wins, and undo truncates the list. A
+//! blind put costs one push, because the key index is built lazily on the first lookup.
 //!
-//! Keys and values are copied, since the burst outlives the call that brings them and the log's memory that they lie in.
-//! Borrowing would spare some 20 ns a command, and would keep whole chunks of the log alive for the few bytes that count.
+//! Keys and values are copied, because the apply batch outlives the log buffers that they come
+//! from. Borrowing would save about 20 ns per command, but would keep whole log buffers alive for a
+//! few bytes.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -14,27 +15,27 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::keys::{NEVER, Stored};
 
-/// No earlier write.
+/// Ends a chain of writes with the same key hash.
 const NONE: u32 = u32::MAX;
-/// What a write costs besides its key and value, in memory and in a WriteBatch.
+/// The size of a write without its key and value, in memory and in a `WriteBatch`.
 const WRITE_BYTES: usize = 48;
-/// More than this is not kept for the next burst.
+/// Limits on the capacity that `clear` retains for the next apply batch.
 const KEEP_BYTES: usize = 16 * 1024 * 1024;
 const KEEP_WRITES: usize = 256 * 1024;
 
-/// A range of the overlay's bytes. A burst is bounded far below 4 GiB.
+/// A range of `Overlay::bytes`. An apply batch is always far smaller than 4 GiB.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     start: u32,
     end: u32,
 }
 
-/// What a write leaves behind.
+/// The value of a key after a write.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Value {
     Absent,
     Bytes(Span),
-    /// The first `length` bytes of an overlay's buffer: the result of appends.
+    /// The first `length` bytes of one of `Overlay::buffers`. Appends produce this form.
     Buffer {
         buffer: u32,
         length: u32,
@@ -46,32 +47,32 @@ pub(super) struct Write {
     key: Span,
     pub(super) revision: u64,
     pub(super) value: Value,
-    /// Log time.
+    /// The log time at which the key expires, or `NEVER`.
     pub(super) expires: u64,
-    /// For the history: why it was written, and whether the value is the one that was there.
+    /// For the change log: the cause of the write, and (`is_touch`) whether only the TTL changed.
     pub(super) cause: u8,
     pub(super) is_touch: bool,
-    /// The write before this one whose key has the same hash. Known once the write is indexed.
+    /// The position of the previous write with the same key hash. Set when this write is indexed.
     previous: u32,
 }
 
 #[derive(Default)]
 pub(super) struct Overlay {
     writes: Vec<Write>,
-    /// Keys and values.
+    /// The arena that holds keys and values.
     bytes: Vec<u8>,
     buffers: Vec<Vec<u8>>,
-    /// By the hash of a key, the last such write among the first `indexed`.
+    /// Maps a key hash to the position of its last write among the first `indexed_count` writes.
     index: FxHashMap<u64, u32>,
     indexed: usize,
-    /// The keys of the first `ordered` writes, which are indexed.
+    /// The keys of the first `sorted_count` writes. All of these writes are also indexed.
     keys: BTreeSet<Box<[u8]>>,
     ordered: usize,
-    /// Of the buffers, as far as writes see them.
+    /// The total size of the buffers, without bytes left over from undone appends.
     buffer_bytes: usize,
 }
 
-/// A place to go back to.
+/// A point to which `undo` can revert the overlay.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     writes: usize,
@@ -92,16 +93,17 @@ impl Overlay {
         self.push(key, revision, Value::Absent);
     }
 
-    /// Puts `head` and `suffix` as one value.
+    /// Puts the concatenation of `head` and `suffix`.
     pub(super) fn put_joined(&mut self, key: &[u8], revision: u64, head: &[u8], suffix: &[u8]) {
         let value = self.buffer([head, suffix].concat());
         self.push(key, revision, value);
     }
 
-    /// Puts the value of the write at `at`, the last one of `key`, with `suffix` behind it.
+    /// Appends `suffix` to the value of the write at `position`, which must be the last write of
+    /// `key`.
     ///
-    /// A buffer grows in place: older writes see its first bytes only, and what stands behind those of the last write is
-    /// left from one that was undone.
+    /// A buffer grows in place, and older writes refer only to a prefix of it. Any bytes beyond the
+    /// last write's length come from an undone append, and are dropped here.
     pub(super) fn put_extended(&mut self, key: &[u8], revision: u64, at: usize, suffix: &[u8]) {
         let value = match self.writes[at].value {
             Value::Absent => Value::Bytes(self.keep(suffix)),
@@ -137,7 +139,7 @@ impl Overlay {
     fn keep(&mut self, bytes: &[u8]) -> Span {
         let start = self.bytes.len() as u32;
         self.bytes.extend_from_slice(bytes);
-        let end = u32::try_from(self.bytes.len()).expect("a burst is bounded");
+        let end = u32::try_from(self.bytes.len()).expect("an apply batch is smaller than 4 GiB");
         Span { start, end }
     }
 
@@ -155,9 +157,9 @@ impl Overlay {
         });
     }
 
-    /// The write that was just made, for what more there is to say of it.
+    /// Returns the most recent write, so that the caller can set its expiry time or cause.
     pub(super) fn last(&mut self) -> &mut Write {
-        self.writes.last_mut().expect("a write was just made")
+        self.writes.last_mut().expect("the caller has just added a write")
     }
 
     #[inline]
@@ -169,7 +171,8 @@ impl Overlay {
         })
     }
 
-    /// What it holds in memory, about: no less than its writes will take in a WriteBatch. Appends to one value share its bytes.
+    /// Returns the approximate memory use, which is at least the size of the resulting
+    /// `WriteBatch`. Appends to one value share its bytes.
     pub(super) fn held_bytes(&self) -> usize {
         self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_BYTES
     }
@@ -188,7 +191,7 @@ impl Overlay {
         self.span(write.key)
     }
 
-    /// The bytes that a value stands for.
+    /// Returns the bytes of `value`, or `None` for a deletion.
     pub(super) fn resolve(&self, value: Value) -> Option<&[u8]> {
         match value {
             Value::Absent => None,
@@ -199,7 +202,7 @@ impl Overlay {
         }
     }
 
-    /// The position of the last write of `key`.
+    /// Returns the position of the last write of `key`.
     pub(super) fn find(&mut self, key: &[u8]) -> Option<usize> {
         if self.writes.is_empty() {
             return None;
@@ -229,7 +232,8 @@ impl Overlay {
         None
     }
 
-    /// The keys between the bounds that have a write, in order; and what the writes left.
+    /// Returns the written keys within `bounds` in order, and a handle for looking up their last
+    /// writes.
     pub(super) fn keys_within(
         &mut self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
@@ -254,10 +258,10 @@ impl Overlay {
         }
     }
 
-    /// Forgets what was written since the mark.
+    /// Discards all writes since `savepoint`.
     pub(super) fn undo(&mut self, mark: Mark) {
         while self.writes.len() > mark.writes {
-            let write = self.writes.pop().expect("longer than the mark");
+            let write = self.writes.pop().expect("the loop condition implies a write");
             if self.writes.len() < self.indexed {
                 self.unindex(&write);
             }
@@ -269,7 +273,8 @@ impl Overlay {
         self.buffer_bytes = mark.buffer_bytes;
     }
 
-    /// `write`: the last one of those that are indexed, and no longer among the writes.
+    /// Removes `write` from the indexes. It must be the last indexed write, and already popped from
+    /// `writes`.
     fn unindex(&mut self, write: &Write) {
         let hash = hash(self.key(write));
         match write.previous {
@@ -282,7 +287,7 @@ impl Overlay {
         }
     }
 
-    /// Forgets everything and keeps the memory, within bounds.
+    /// Removes all writes, and retains a bounded capacity for reuse.
     pub(super) fn clear(&mut self) {
         self.writes.clear();
         self.writes.shrink_to(KEEP_WRITES);
@@ -300,13 +305,14 @@ fn hash(key: &[u8]) -> u64 {
     FxBuildHasher.hash_one(key)
 }
 
-/// Looks into an overlay whose every write is indexed.
+/// Read-only access to an overlay whose writes are all indexed.
 pub(super) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
-    /// The position of the last write of `key`, and whether it has left an entry that lives at `time`. `key` has a write.
+    /// Returns the position of the last write of `key`, and whether the key is live at `time`.
+    /// Panics if `key` has no write.
     pub(super) fn last(&self, key: &[u8], time: u64) -> (usize, bool) {
-        let at = self.0.lookup(key).expect("a key with a write");
+        let at = self.0.lookup(key).expect("the key came from this overlay");
         let left = self.0.left_by(&self.0.writes[at]);
         (at, left.is_some_and(|stored| stored.expires > time))
     }
@@ -318,7 +324,7 @@ mod tests {
 
     use super::Overlay;
 
-    /// What an overlay says of its keys, one by one and in order.
+    /// Returns the overlay's keys in order, with their current values.
     fn told(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let (keys, _) = overlay.keys_within((Bound::Unbounded, Bound::Unbounded));
         let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();

@@ -1,7 +1,8 @@
-//! What a group has: which keys, and where in RocksDB its rows stand.
+//! The range descriptor of a group: the keys that it serves, and the keyspaces that hold its rows.
 //!
-//! A split leaves both halves in one space, told apart by their keys. So a group has two spaces: the one of its data, which it may
-//! share, and its home, where its sessions are.
+//! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
+//! leaves both halves in place and only their key ranges separate them. The session keyspace
+//! belongs to this group alone.
 
 use std::sync::Arc;
 
@@ -11,14 +12,14 @@ use super::spaces::Space;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{BatchView, Command, kind};
 
-/// Which keys a group serves, and whose they are.
+/// The keys that a group serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The first key; empty: from the first of all.
+    /// The inclusive start. Empty means unbounded.
     pub start: Vec<u8>,
-    /// The key behind the last; empty: to the last of all.
+    /// The exclusive end. Empty means unbounded.
     pub end: Vec<u8>,
-    /// The rows are the cluster's own, and not those of clients.
+    /// True if the group holds system keys instead of client keys.
     pub system: bool,
 }
 
@@ -27,7 +28,7 @@ impl Scope {
         self.start.is_empty() && self.end.is_empty()
     }
 
-    /// Could a group have it?
+    /// Returns true if the range is not empty and its bounds are within the key size limit.
     pub fn is_possible(&self) -> bool {
         let is_short = self.start.len().max(self.end.len()) <= KEY_BYTES_MAX;
         is_short && (self.end.is_empty() || self.start < self.end)
@@ -37,12 +38,11 @@ impl Scope {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
 
-    /// Is this key of a client one of its own?
     pub(super) fn serves(&self, key: &[u8]) -> bool {
         !self.system && self.contains(key)
     }
 
-    /// Is the whole range within it? Empty bounds mean the very first and the very last key.
+    /// Returns true if all of `[first, end)` is within this range. An empty bound is unbounded.
     pub fn covers(&self, first: &[u8], end: &[u8]) -> bool {
         let ends = self.end.is_empty() || (!end.is_empty() && end <= &self.end[..]);
         first >= &self.start[..] && ends
@@ -50,14 +50,16 @@ impl Scope {
 
     fn names(&self, command: &Command<'_>) -> bool {
         match command.kind {
-            kind::TRANSACT | kind::REGISTER => true, // without a key
+            kind::TRANSACT | kind::REGISTER => true, // these have no key
             kind::EXPIRE if command.key.is_empty() => true,
             kind::DELETE_RANGE => self.covers(command.key, command.value),
             _ => self.contains(command.key),
         }
     }
 
-    /// What stays, and what is split off at `key`; at an empty one that is everything. None: it cannot be done.
+    /// Returns the ranges of the parent and the child after a split at `key`, or `None` if that
+    /// split is invalid. An empty `key` moves all client keys to the child, and the parent then
+    /// holds the system keys.
     pub(super) fn split(&self, key: &[u8]) -> Option<(Scope, Scope)> {
         if key.is_empty() {
             let rest = Scope {
@@ -72,14 +74,15 @@ impl Scope {
     }
 }
 
-/// Whoever reads there holds one, or a clone of its spaces.
+/// Readers hold the descriptor, or a clone of its keyspaces, to keep those keyspaces from being
+/// deleted.
 #[derive(Clone, Default)]
 pub(super) struct Place {
     pub(super) data: Space,
-    /// Of the sessions.
+    /// Holds the sessions, the change log, the transaction locks and the users row.
     pub(super) home: Space,
     pub(super) scope: Scope,
-    /// Which of its keys are elsewhere for a moment, and which of others are here.
+    /// The locks on this group's keys, and the keys imported from other groups.
     pub(super) loans: Arc<Loans>,
     has_all_keys: bool,
 }
@@ -102,7 +105,7 @@ impl Place {
         })
     }
 
-    /// Is the group the one that this batch is for?
+    /// Returns true if the batch was routed to the right group.
     pub(super) fn is_meant(&self, batch: &BatchView<'_>) -> bool {
         let is_for_any = |command: Command<'_>| {
             matches!(
@@ -117,7 +120,7 @@ impl Place {
             && (self.has_all_keys || batch.commands().all(|command| self.scope.names(&command)))
     }
 
-    /// The same for a read.
+    /// Returns true if a read of `keys` was routed to the right group.
     pub(super) fn has_keys<'k>(
         &self,
         system: bool,
@@ -131,7 +134,8 @@ impl Place {
         [&self.data, &self.home].contains(&space)
     }
 
-    /// The ranges of RocksDB's keys in which the group's rows stand: sessions and history, data, timers.
+    /// Returns the ranges of RocksDB keys that hold the group's rows: the session keyspace, the
+    /// data and the timers.
     pub(super) fn rows(&self) -> [Rows; 3] {
         let [data, timers] = keyed_rows(self.data.number(), &self.scope);
         [session_rows(self.home.number()), data, timers]

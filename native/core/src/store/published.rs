@@ -1,4 +1,4 @@
-//! What everybody may ask of a store, under a lock that is held for moments only.
+//! The state of all groups as readers see it. Its lock is held only briefly.
 
 use std::sync::Arc;
 
@@ -14,21 +14,22 @@ use super::{Applied, Scope};
 
 #[derive(Default)]
 pub(super) struct Published {
-    /// Those that have a state, or are about to get their first record.
+    /// The groups that have state, or are about to execute their first record.
     pub(super) groups: FxHashMap<u32, Progress>,
     pub(super) tombstones: FxHashMap<u32, Tombstone>,
-    /// Groups that splits have made, and nobody has asked for.
+    /// The groups created by splits that `take_split_children` has not returned yet.
     pub(super) births: Vec<Birth>,
-    /// Groups that may be applied further than what is on disk.
+    /// The groups whose applied index may be ahead of their flushed index.
     pub(super) unflushed: FxHashSet<u32>,
     pub(super) spaces: Spaces,
     pub(super) pending: Option<Pending>,
 }
 
-/// The write that is on its way: visible in RocksDB from this sequence number on.
+/// The RocksDB write in progress. It is visible to snapshots with a sequence number of at least
+/// `visible_from`.
 pub(super) struct Pending {
     pub(super) visible_from: u64,
-    /// Where each group stands then.
+    /// The state of each affected group after the write.
     pub(super) groups: Vec<(u32, Arc<Place>, Applied)>,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct Progress {
 }
 
 impl Published {
-    /// A group that has nothing yet is going to get its first record.
+    /// Registers a group without state, before its first record is executed.
     pub(super) fn begin(&mut self, group: u32) -> Arc<Place> {
         let space = self.spaces.draw();
         let place = Arc::new(Place::new(space.clone(), space, Scope::default()));
@@ -60,7 +61,7 @@ impl Published {
         place
     }
 
-    /// None: the group has no state here.
+    /// Returns `None` if the group has no state on this node.
     pub(super) fn state(&self, group: u32) -> Option<&Progress> {
         let progress = self.groups.get(&group);
         progress.filter(|progress| progress.applied.index > 0)
@@ -71,7 +72,7 @@ impl Published {
         progress.map_or(Applied::default(), |progress| progress.applied)
     }
 
-    /// The burst is in the store.
+    /// Publishes an apply batch that has been written to RocksDB.
     pub(super) fn written(&mut self, closed: Closed) {
         let Closed {
             group,
@@ -103,7 +104,8 @@ impl Published {
         }
     }
 
-    /// A group has these rows no more. `is_settled`: that is on disk.
+    /// Schedules the deletion of rows that a group no longer owns. If no group uses the keyspace,
+    /// all of it is deleted. `is_durable` is true if the change of ownership is flushed.
     pub(super) fn leave(&mut self, space: &Space, rows: Rows, is_settled: bool) {
         let mut groups = self.groups.values();
         let is_shared = groups.any(|progress| progress.place.uses(space));
@@ -114,7 +116,8 @@ impl Published {
         });
     }
 
-    /// The same of all rows that a group had there; that is on disk.
+    /// Schedules the deletion of all rows of a removed or replaced group. The removal or
+    /// replacement must be flushed.
     pub(super) fn leave_place(&mut self, place: &Place) {
         let [sessions, data, timers] = place.rows();
         self.leave(&place.home, sessions, true);

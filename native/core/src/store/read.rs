@@ -1,4 +1,4 @@
-//! Point reads over one snapshot.
+//! Point reads from one read snapshot.
 
 use std::borrow::Cow;
 
@@ -12,23 +12,25 @@ use super::recent::{RecentValues, hash};
 use super::{ReadView, Store, StoreError};
 use crate::command::{ReadRequest, parse_read};
 
-/// Fetched at once: RocksDB looks into filters and blocks of a batch together, and pins at most so many values.
+/// The number of keys per `MultiGet`. RocksDB probes their filters and blocks together, and pins at
+/// most this many values.
 const BATCH_KEYS: usize = 32;
-/// Values from this size on are fetched once for a request, however often it names their keys.
+/// A value of at least this size is fetched only once per request, even if its key is repeated.
 const LARGE_BYTES: usize = 4 * 1024;
-/// A request for more than fits its answer learns the lengths of what is left out, as long as it has looked at no more.
+/// When a response is full, further values are still fetched to report their lengths, until this
+/// many bytes were fetched in total.
 const LOOK_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Where a read may look.
+/// The storage tiers that a read may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// Memtables and block cache: no I/O, for the JS thread.
+    /// Only memtables and caches. This does no I/O, so it is safe on the JavaScript thread.
     Memory,
-    /// The disk, too.
+    /// Memory and disk.
     All,
 }
 
-/// What `Store::peek` found.
+/// The result of `Store::get_cached`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peek {
     Found,
@@ -37,10 +39,12 @@ pub enum Peek {
 }
 
 impl Store {
-    /// Answers a `ReadBatch`: appends a `ReadResult` to `out`, without padding.
+    /// Handles a `ReadBatch` and appends a `ReadResult` to `out`, without padding. Values that
+    /// would not fit into a client frame are omitted and flagged.
     ///
-    /// False: something is not in memory (`Tier::Memory` only); nothing was appended. Values that would make the reply
-    /// larger than a client frame are left out and marked. `Request`: the batch is malformed. `NotHere`: another group has its keys.
+    /// With `ReadTier::Memory`, returns false and appends nothing if a key is not cached. Fails
+    /// with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another group
+    /// serves its keys.
     pub fn read(
         &self,
         view: &ReadView,
@@ -64,8 +68,9 @@ impl Store {
         }
     }
 
-    /// `read` from memory, for a thread that others wait for: False also when the values that it would look at have more
-    /// than `room` bytes. `room` shrinks by what was looked at, in vain or not.
+    /// Like `read` with `ReadTier::Memory`, for a latency-sensitive thread. Also returns false if
+    /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
+    /// read does not complete.
     pub fn read_within(
         &self,
         view: &ReadView,
@@ -84,7 +89,7 @@ impl Store {
         found
     }
 
-    /// The present, unless the request names a cut.
+    /// Returns the cross-shard snapshot that the request specifies, or else `current`.
     fn view_for<'v>(
         &self,
         request: &ReadRequest<'_>,
@@ -97,7 +102,8 @@ impl Store {
         view.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
-    /// The value of one key as it is now, appended to `out`: what a view would show. Memory only.
+    /// Appends the current value of `key` to `out`, as a new read snapshot would see it. Reads only
+    /// from memory.
     pub fn peek(&self, group: u32, key: &[u8], out: &mut Vec<u8>) -> Result<Peek, StoreError> {
         if let Some(found) = self.peek_recent(group, key, out)? {
             return Ok(found);
@@ -116,13 +122,15 @@ impl Store {
         peeked(row.as_deref(), view.applied().time, out)
     }
 
-    /// None: it was not read lately.
+    /// Reads `key` from the row cache. Returns `None` on a miss.
     ///
-    /// SAFETY: a value without a snapshot, for which RocksDB takes its lock twice.
-    /// Claim:   it is what a view would show that was made at this moment.
-    /// Why:     while no write is pending, and none can begin, that view would have this state and the latest sequence number. Of a
-    ///          snapshot `find` needs nothing but its number.
-    /// Checked: `tests/store/concurrent.rs`, peeks during writes.
+    /// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
+    /// RocksDB's mutex twice.
+    /// Claim:   the value is the one that a read snapshot created at this moment would see.
+    /// Why:     while no write is pending and the `published` lock prevents a new one, that
+    ///          snapshot would have this group state and the latest sequence number. The row cache
+    ///          needs only the sequence number of a snapshot.
+    /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
     fn peek_recent(
         &self,
         group: u32,
@@ -163,11 +171,12 @@ fn peeked(row: Option<&[u8]>, time: u64, out: &mut Vec<u8>) -> Result<Peek, Stor
     Ok(Peek::Found)
 }
 
-/// What RocksDB says about one key.
+/// The result of a RocksDB lookup.
 type Found<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
 
-/// False as soon as something is not in memory, or too large. RocksDB's batched look-up reads from the disk whatever the
-/// tier says: so one key after the other.
+/// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
+/// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
+/// access the disk.
 fn from_memory(
     view: &ReadView,
     recent: &RecentValues,
@@ -221,7 +230,8 @@ fn behind_prefix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
     stored_key
 }
 
-/// Takes `bytes` from the room. What does not fit takes half of it: smaller values may still come, but not for long.
+/// Subtracts `bytes` from the budget if they fit. Otherwise halves the budget and returns false, so
+/// that smaller values can still be read but repeated failures exhaust it quickly.
 fn take(room: &mut usize, bytes: usize) -> bool {
     let fits = bytes <= *room;
     *room = if fits { *room - bytes } else { *room / 2 };
@@ -238,7 +248,7 @@ fn from_anywhere(
     let options = view.anywhere();
     let family = db
         .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
-        .ok_or_else(|| StoreError::damaged("no default column family"))?;
+        .ok_or_else(|| StoreError::damaged("the default column family is missing"))?;
     let prefix = data_prefix(view.place().data.number());
     let mut answer = Answer::new(view, recent, request, out);
     let mut large: FxHashMap<&[u8], Seen> = FxHashMap::default();
@@ -267,7 +277,7 @@ fn from_anywhere(
                 answer.writer.again(seen);
                 continue;
             }
-            let stored = found.next().expect("one answer for each key")?;
+            let stored = found.next().expect("MultiGet returns one result per key")?;
             let seen = answer.add(key, stored.as_deref())?;
             let bytes = stored.map_or(0, |stored| stored.len());
             looked += bytes;
@@ -280,13 +290,13 @@ fn from_anywhere(
     Ok(())
 }
 
-/// The answer to one request.
+/// Builds the `ReadResult` for one request.
 struct Answer<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
     time: u64,
     view: &'o ReadView,
-    /// None: no marks are wanted.
+    /// The source of absence tokens, or `None` if the request does not want them.
     marks: Option<&'o RecentValues>,
 }
 
@@ -306,7 +316,8 @@ impl<'o> Answer<'o> {
         }
     }
 
-    /// Of an absent key. One that is lent has none: its time may be over here, while it lives on for its borrower.
+    /// Returns the absence token of `key` (see `RowCache::absence_token`). A locked key gets none
+    /// (zero): it may have expired here while it is still live on the coordinator.
     fn mark(&self, key: &[u8]) -> u64 {
         let place = self.view.place();
         let Some(recent) = self.marks.filter(|_| !place.loans.is_lent(key)) else {
@@ -315,7 +326,7 @@ impl<'o> Answer<'o> {
         recent.mark(&stored_key(place, key), self.view.number())
     }
 
-    /// Takes the stored value of the next key.
+    /// Adds the entry for the next key, given its row in RocksDB.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
         let stored = row.map_or(Ok(None), |row| Stored::open_at(row, self.time))?;
         let Some(stored) = stored else {
@@ -327,7 +338,7 @@ impl<'o> Answer<'o> {
     }
 }
 
-/// None: not in memory.
+/// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
 fn in_memory(found: Found<'_>) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
     match found {
         Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),

@@ -1,13 +1,18 @@
-//! Values that were read lately, by key: one look at a table instead of RocksDB's search through memtables and files.
+//! A cache of recently read rows. A hit costs one hash table lookup instead of a search through
+//! RocksDB's memtables and files.
 //!
-//! SAFETY: a value from here is what the reader's snapshot holds.
-//! Claim:   `find(key, n)` gives a value only if that is what a snapshot of sequence number `n` has under `key`.
-//! Why:     an entry is what a snapshot of some number `m` had. Before a write goes to RocksDB, the number from which on it
-//!          is visible is noted for each of its keys. An entry counts only if the last number noted for its key is at most
-//!          `n` and at most `m`: then no write of the key lies between the two snapshots, whichever of them is older.
-//! Rests:   there is one writer, whose numbers grow. A snapshot that holds a write was taken after RocksDB had published it,
-//!          which the note precedes, so who reads over that snapshot sees the note. Keys that share a note only miss more.
-//! Checked: `tests/store/concurrent.rs`, where readers take values from each other during writes; the tests below.
+//! SAFETY: a cached value is the one that the reader's snapshot holds.
+//! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
+//!          under the key.
+//! Why:     an entry was read from a snapshot at some sequence number `m`. Before a write goes to
+//!          RocksDB, each of its keys is stamped with the sequence number at which the write
+//!          becomes visible. An entry is used only if its key's stamp is at most both `n` and `m`,
+//!          so no write to the key lies between the two snapshots.
+//! Assumes: there is one writer, and its sequence numbers increase. Stamping precedes the write, so
+//!          a reader whose snapshot contains the write also sees the stamp. Keys that share a stamp
+//!          only cause extra misses.
+//! Tested:  `tests/store/concurrent.rs`, where readers share cached values during writes; the tests
+//!          below.
 
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::hint::black_box;
@@ -16,15 +21,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxBuildHasher;
 
-/// Keys share so many notes.
+/// The number of write stamps. Keys are mapped to them by hash.
 const NOTES: usize = 1 << 16;
-/// Entries of a bucket, one line of the processor's cache.
+/// The slots per bucket. One bucket fills a CPU cache line.
 const WAYS: usize = 4;
-/// There is a slot for so many bytes of memory.
+/// The table has one slot for this many bytes of capacity.
 const BYTES_PER_SLOT: usize = 128;
-/// A larger value, in parts of the memory, would drive out too many others.
+/// An entry larger than the capacity divided by this number is not cached, because it would evict
+/// too many others.
 const LARGEST_SHARE: usize = 64;
-/// Of the processor's cache; behind the first lines of an entry it reads ahead by itself.
+/// The size of a CPU cache line. Only the first `PREFETCH_LINES` of an entry are prefetched; the
+/// hardware prefetches the others.
 const LINE_BYTES: usize = 64;
 const WARM_LINES: usize = 6;
 const ENTRY_HEAD_BYTES: usize = 12;
@@ -35,35 +42,36 @@ pub(super) struct RecentValues {
     seed: u64,
 }
 
-/// Entries in the order in which they came, in memory that goes round; and where to find them.
+/// A ring buffer of entries in insertion order, and a hash table that points into it.
 ///
 /// ```text
 /// entry: | sequence number u64 | key length u32 | key | value as stored |
 /// ```
 pub(super) struct Values {
     capacity: usize,
-    /// Empty until there is something to keep.
+    /// Allocated on the first insert.
     memory: Vec<u8>,
     buckets: Vec<[Slot; WAYS]>,
-    /// Bytes that were ever used: the next entry stands there, modulo the capacity.
+    /// The total bytes ever used. The next entry starts at this position, modulo the capacity.
     end: u64,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
     at: u64,
-    /// 0: empty.
+    /// Zero if the slot is empty.
     length: u32,
     tag: u32,
 }
 
-/// The hash of a key as it is stored.
+/// Hashes a full RocksDB key.
 pub(super) fn hash(key: &[u8]) -> u64 {
     FxBuildHasher.hash_one(key)
 }
 
 impl RecentValues {
-    /// In at most about `capacity` bytes. `seed`: another one for each opening of each store.
+    /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
+    /// opened.
     pub(super) fn new(capacity: usize, seed: u64) -> RecentValues {
         RecentValues {
             seed,
@@ -77,21 +85,24 @@ impl RecentValues {
         }
     }
 
-    /// Notes a write of the keys with these hashes that is going to be visible from sequence number `number` on.
+    /// Stamps the keys with these hashes for a write that will become visible at `sequence`.
     pub(super) fn note(&self, hashes: &[u64], number: u64) {
         for &hash in hashes {
             self.notes[note_of(hash)].store(number, Ordering::Release);
         }
     }
 
-    /// What stands for the revision of a key that a snapshot of sequence number `number` lacks: below 2^53. 0 says nothing.
+    /// Returns a token that stands in for the revision of a key which is absent in the snapshot at
+    /// `sequence`. Tokens are below 2^53. Zero means that no token is available.
     ///
-    /// SAFETY: a key that is absent twice may have been there in between.
-    /// Claim:   if two snapshots give it the same mark, it was not written between them, but for a chance of 2^-52.
-    /// Why:     the mark is a hash of seed, space and note. So both are of this opening and this space, where every write is noted;
-    ///          and the last write that is noted came before both.
-    /// Rests:   a state that replaces another one gets a new space.
-    /// Checked: test/scenarios/shards/many.test.ts
+    /// SAFETY: a key that is absent in two reads may have existed between them.
+    /// Claim:   if two snapshots yield the same token, the key was not written between them, except
+    ///          with probability 2^-52.
+    /// Why:     the token is a hash of the seed, the key with its keyspace id, and the write stamp.
+    ///          Equal tokens thus come from the same open store and keyspace, where every write is
+    ///          stamped, and the last stamped write precedes both snapshots.
+    /// Assumes: a state that replaces another one gets a new keyspace.
+    /// Tested:  test/scenarios/shards/many.test.ts
     pub(super) fn mark(&self, stored_key: &[u8], number: u64) -> u64 {
         let noted = self.notes[note_of(hash(stored_key))].load(Ordering::Acquire);
         if noted > number {
@@ -102,7 +113,7 @@ impl RecentValues {
         hasher.finish() >> 11 | 1
     }
 
-    /// None while another thread looks: it is only a shortcut.
+    /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.
     pub(super) fn look(&self) -> Option<Look<'_>> {
         let values = self.values.try_lock()?;
         Some(Look {
@@ -122,7 +133,8 @@ pub(super) struct Look<'c> {
 }
 
 impl Look<'_> {
-    /// Brings what `find` is going to read of these keys into the processor's cache. Here the misses overlap; there each waits for the last.
+    /// Loads the memory that `find` will read for these keys into the CPU cache. The cache misses
+    /// overlap here, whereas in `find` they would be sequential.
     pub(super) fn warm(&self, hashes: &[u64]) {
         let values = &*self.values;
         if values.buckets.is_empty() {
@@ -152,14 +164,14 @@ impl Look<'_> {
         }
     }
 
-    /// What a snapshot of sequence number `number` holds under `key`, if that is known.
+    /// Returns the value of `key` in the snapshot at `sequence`, if it is cached.
     pub(super) fn find(&self, key: &[u8], hash: u64, number: u64) -> Option<&[u8]> {
         let (seen, value) = self.values.find(key, hash)?;
         let noted = self.notes[note_of(hash)].load(Ordering::Acquire);
         (noted <= number.min(seen)).then_some(value)
     }
 
-    /// Keeps what a snapshot of sequence number `number` holds under `key`.
+    /// Caches the value that `key` has in the snapshot at `sequence`.
     pub(super) fn keep(&mut self, key: &[u8], hash: u64, number: u64, value: &[u8]) {
         self.values.keep(key, hash, number, value);
     }
@@ -180,7 +192,8 @@ impl Values {
         })
     }
 
-    /// The bytes of a slot's entry, unless that is another key's, or was written over.
+    /// Returns the bytes of a slot's entry, or `None` if the slot is empty, has another tag, or its
+    /// entry was overwritten.
     fn entry(&self, slot: &Slot, hash: u64) -> Option<&[u8]> {
         if slot.length == 0 || slot.tag != tag_of(hash) || !self.is_alive(slot) {
             return None;
@@ -205,7 +218,7 @@ impl Values {
         }
         let mut at = (self.end % self.capacity as u64) as usize;
         if at + length > self.capacity {
-            self.end += (self.capacity - at) as u64; // entries do not go round the corner
+            self.end += (self.capacity - at) as u64; // an entry never wraps around
             at = 0;
         }
         let (head, bytes) = self.memory[at..at + length].split_at_mut(ENTRY_HEAD_BYTES);
@@ -221,7 +234,8 @@ impl Values {
         self.end += length as u64;
         let buckets = self.buckets.len();
         let bucket = &mut self.buckets[hash as usize % buckets];
-        // Of the same key, most likely; else the one that goes first, which an empty one does.
+        // Replace the slot with the same tag, which most likely has the same key. Otherwise replace
+        // the oldest slot; an empty slot counts as oldest.
         let same = bucket.iter().position(|old| old.tag == slot.tag);
         let oldest = || (0..WAYS).min_by_key(|&way| bucket[way].at).unwrap_or(0);
         bucket[same.unwrap_or_else(oldest)] = slot;
@@ -237,12 +251,12 @@ mod tests {
     use super::{RecentValues, hash};
 
     fn find(recent: &RecentValues, key: &[u8], number: u64) -> Option<Vec<u8>> {
-        let look = recent.look().expect("nobody else looks");
+        let look = recent.look().expect("the cache is not locked");
         look.find(key, hash(key), number).map(<[u8]>::to_vec)
     }
 
     fn keep(recent: &RecentValues, key: &[u8], number: u64, value: &[u8]) {
-        let mut look = recent.look().expect("nobody else looks");
+        let mut look = recent.look().expect("the cache is not locked");
         look.keep(key, hash(key), number, value);
     }
 
@@ -259,7 +273,7 @@ mod tests {
         keep(&recent, b"key", 25, b"new");
         assert_eq!(find(&recent, b"key", 20), Some(b"new".to_vec()));
         assert_eq!(find(&recent, b"key", 19), None);
-        keep(&recent, b"key", 19, b"old"); // by a reader that was late
+        keep(&recent, b"key", 19, b"old"); // inserted by a reader with an older snapshot
         for number in [18, 19, 20, 25] {
             assert_eq!(find(&recent, b"key", number), None, "{number}");
         }

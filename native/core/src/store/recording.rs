@@ -1,17 +1,19 @@
-//! What commands give to the history.
+//! Adds the effects of commands to the change log.
 
 use super::StoreError;
 use super::burst::Burst;
 use super::history::{Change, change};
 use crate::command::limits::HISTORY_BYTES_MAX;
 
-/// Each append of a byte changes a whole value. A record that changes more than a history holds ends that.
+/// A record whose changes exceed the capacity of the change log stops the recording. A small record
+/// can do this, because every append logs the whole value.
 const RECORD_BYTES_MAX: usize = HISTORY_BYTES_MAX;
-/// What is copied on a thread that others wait for.
+/// The most bytes per record that are copied into the change log during inline execution
+/// (`no_slowdown`).
 const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Burst<'_> {
-    /// A command is done, whose writes begin at this position of the overlay.
+    /// Logs the writes of a finished command, which begin at overlay position `first_write`.
     #[inline]
     pub(super) fn record_writes(&mut self, from: usize) -> Result<(), StoreError> {
         if !self.open.history.is_kept() || self.context.place.scope.system {
@@ -43,7 +45,8 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// Tells watchers of something that is no write. A command that is undone must not have done so.
+    /// Logs an event that is not a write. Rolling back a command does not remove the event, so call
+    /// this only once the command is certain to succeed.
     pub(super) fn announce(&mut self, kind: u8, revision: u64, key: &[u8], value: &[u8]) {
         let change = Change {
             kind,
@@ -55,7 +58,8 @@ impl Burst<'_> {
         self.open.history.push(change, self.time);
     }
 
-    /// Has the history kept, and answers where it ends.
+    /// Extends the recording period, and adds a result with the end position of the change log. The
+    /// result's value is the group id, the cluster id and the end of the key range.
     pub(super) fn tell_position(&mut self) {
         let position = self.open.history.keep(self.time);
         let (group, end) = (

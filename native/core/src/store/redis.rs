@@ -1,10 +1,12 @@
-//! A request of a Redis client as one command: `crate::redis` says what it means, and finds the keys here.
+//! Executes a Redis request as one command. `crate::redis` implements the Redis semantics, and
+//! accesses keys through this module.
 //!
-//! SAFETY: a request that is ended leaves nothing behind.
-//! Claim:   when it costs too much, or reaches for a key that is elsewhere or beyond its fence, no key has changed and no message was sent.
-//! Why:     its writes are undone, and messages are held until its end.
-//! Rests:   `Fault::Abort` cannot be caught by a script.
-//! Checked: test/redis/scripts.test.ts
+//! SAFETY: an aborted request has no effects.
+//! Claim:   if a request exceeds its cost budget, or uses a key that is in another shard or outside
+//!          its ACL scope, no key changes and no message is published.
+//! Why:     its writes are rolled back, and its messages are buffered until it succeeds.
+//! Assumes: a script cannot catch `Fault::Abort`.
+//! Tested:  test/redis/scripts.test.ts
 
 use super::StoreError;
 use super::burst::Burst;
@@ -14,10 +16,10 @@ use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
 use crate::redis::{Done, Entry, Event, Fault, Keys, Request, TOO_COSTLY};
 
-/// Of looking at a key or writing it, besides the bytes.
+/// The fixed cost of reading or writing a key, expressed in bytes.
 const KEY_COST: usize = 256;
 const MESSAGE_COST: usize = 1024;
-/// Of a fence: further ones open nothing.
+/// The limit on prefixes in an ACL scope. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
@@ -29,7 +31,7 @@ const FORBIDDEN: Fault = Fault::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
-/// A list of prefixes, with one of which a key has to begin. None: any key will do.
+/// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
 struct Fence<'c>(Option<&'c [u8]>);
 
@@ -44,17 +46,18 @@ impl Fence<'_> {
     }
 }
 
-/// In the place of the result's revision.
+/// How the request ended. It is returned in the `revision` field of the result.
 enum Ending {
     Done,
     WatchedKeyChanged,
     Undone,
-    /// Undone, as it has reached for a key that it has not named, and that is elsewhere.
+    /// Rolled back, because the request used an undeclared key that is locked or in another shard.
     KeyMissing,
 }
 
 impl Burst<'_> {
-    /// Takes the parts of `command` from `parts`.
+    /// Executes a Redis command, and consumes its sub-commands (declared and watched keys) from
+    /// `parts`.
     pub(super) fn redis(
         &mut self,
         command: &Command<'_>,
@@ -100,7 +103,7 @@ impl Burst<'_> {
         let (ending, bytes) = match done {
             Ok(done) => {
                 let scope = &self.context.place.scope;
-                // Watchers of this group look at its own keys alone.
+                // Watchers see only events whose key is in this group's range.
                 let key = if scope.contains(command.key) {
                     command.key
                 } else {
@@ -123,7 +126,7 @@ impl Burst<'_> {
     }
 }
 
-/// Returns the replies as a list.
+/// Runs the request's Redis commands, and returns their replies as an encoded list.
 fn run<'c>(
     mut request: Request<'_>,
     command: &Command<'_>,
@@ -163,7 +166,8 @@ fn run<'c>(
     Ok((ending, replies))
 }
 
-/// Of a list: each behind its length, u32. It ends where one is not whole.
+/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
+/// item.
 fn items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = list.split_first_chunk()?;
@@ -179,10 +183,12 @@ struct BurstKeys<'b, 'a> {
     writable: Fence<'b>,
     revision: u64,
     messages: Vec<Vec<u8>>,
-    /// The history repeats the command's key with each.
+    /// The fixed cost of a message. It includes the command's key, which the change log stores with
+    /// each message.
     message_cost: usize,
     missing: Option<Vec<u8>>,
-    /// Of this replica, and no answer: the record is evaluated again, or not at all.
+    /// A local error, which must not become the command's result (safety rule 6). Execution of the
+    /// record is retried or stops.
     failure: Option<StoreError>,
 }
 
@@ -247,7 +253,8 @@ impl Keys for BurstKeys<'_, '_> {
         let scope = &self.burst.context.place.scope;
         if scope.system || !scope.covers(prefix, &end) {
             let is_elsewhere = (1..=KEY_BYTES_MAX).contains(&prefix.len()) && !scope.serves(prefix);
-            self.missing = is_elsewhere.then(|| prefix.to_vec()); // it is run again in that shard
+            // the request is retried in that shard
+            self.missing = is_elsewhere.then(|| prefix.to_vec());
             return Err(ELSEWHERE);
         }
         if self.burst.open.loans.may_change_in(prefix, &end, u64::MAX) {

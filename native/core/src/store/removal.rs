@@ -1,12 +1,15 @@
-//! A replica goes from this node for ever: its state at once, its rows in the background.
+//! Permanently removes a replica from this node. Its group state is deleted at once, and its rows
+//! in the background.
 //!
 //! SAFETY: a removed replica does not come back.
-//! Claim:   after a crash the group is here as it was, or it is gone and its tombstone says so.
-//! Why:     one write deletes the state and keeps the tombstone, and is flushed. All that the group has applied is flushed with it,
-//!          or before: a group that it has split off has its state by then, and needs this log no more. So the log
-//!          is forgotten only afterwards; until that is done, the tombstone says that it is still under way.
-//! Rests:   nobody evaluates or writes the group's records meanwhile (the engine's exclusion).
-//! Checked: tests/store/removal.rs; tests/engine/remove.rs, where the power fails at every file operation.
+//! Claim:   after a crash, the group is either unchanged, or deleted and covered by a tombstone.
+//! Why:     one flushed write deletes the group state and stores the tombstone. That flush also
+//!          persists everything that the group applied, so its split children have their own state
+//!          and no longer need its log. The log is deleted only afterwards; until then the
+//!          tombstone is marked as in progress.
+//! Assumes: the group's records are not executed or written concurrently (`ApplyQueue::exclude`).
+//! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
+//!          every file operation.
 
 use super::keys::{METADATA, installed_key, state_key, tombstone_key};
 use super::representation::Representation;
@@ -14,8 +17,9 @@ use super::state::Tombstone;
 use super::{Store, StoreError};
 
 impl Store {
-    /// Replica `replica` of the group is gone, and all with lower ids: on disk when this returns. `finish_removal` when its log
-    /// is gone, too. After an error, call it again.
+    /// Deletes the group's state, and writes a tombstone for `replica_id` and all lower ids. Both
+    /// are durable on return. Call `finish_removal` after deleting the log. After an error, call
+    /// this again.
     pub fn remove(&self, group: u32, replica: u64) -> Result<(), StoreError> {
         let writing = &mut *self.writing.lock();
         self.write_closed(writing, false)?;
@@ -42,7 +46,8 @@ impl Store {
         Ok(())
     }
 
-    /// The group's log is gone: it may come back from here on, and that is on disk.
+    /// Durably records that the group's log is deleted. From then on, a new replica of the group
+    /// may be created.
     pub fn finish_removal(&self, group: u32) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let stone = self.published.lock().tombstones.get(&group).copied();
@@ -62,7 +67,7 @@ impl Store {
         Ok(())
     }
 
-    /// Groups whose replica was removed, with its id: the highest, if there were several.
+    /// Returns each group that has a tombstone, with the highest removed replica id.
     pub fn removed(&self) -> Vec<(u32, u64)> {
         let published = self.published.lock();
         let stones = published.tombstones.iter();
@@ -73,7 +78,7 @@ impl Store {
         removed
     }
 
-    /// Those whose log is still to go.
+    /// Returns the removed groups whose log is not deleted yet.
     pub fn removals_underway(&self) -> Vec<u32> {
         let published = self.published.lock();
         let stones = published.tombstones.iter();

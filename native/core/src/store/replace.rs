@@ -1,12 +1,16 @@
-//! One group's state replaced by another, entirely: what installing a snapshot does to the store.
+//! Replaces the whole state of a group, which is how a Raft snapshot is installed.
 //!
-//! SAFETY: nobody ever sees a mixture of two states.
-//! Claim:   a read, an evaluation or an opened store finds the old state or the new one.
-//! Why:     the new one is written into a space of its own, where nobody looks. Then one row says that the group is there, and how
-//!          far it is applied. RocksDB's memtables reach the disk in order, so a crash leaves the old row, or the new one and
-//!          all of its state. Who reads goes on in the space where it began, which stays as long as that.
-//! Rests:   nobody evaluates or writes the group's records while it changes over (the engine's exclusion).
-//! Checked: `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two steps.
+//! SAFETY: a mixture of the two states is never visible.
+//! Claim:   reads, execution and a reopened store see either the old state or the new one.
+//! Why:     the new state is written into a fresh keyspace that has no readers. Then a single
+//!          metadata row switches the group's keyspace and applied position. RocksDB flushes
+//!          memtables in order, so a crash leaves either the old row, or the new row with all of
+//!          the new state. Existing readers continue in the old keyspace, which is kept until they
+//!          finish.
+//! Assumes: the group's records are not executed or written during the switch
+//!          (`ApplyQueue::exclude`).
+//! Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
+//!          steps.
 
 use std::sync::atomic::Ordering;
 
@@ -22,16 +26,16 @@ use super::split::put_state;
 use super::writing::Closed;
 use super::{Applied, Scope, Store, StoreError};
 
-/// A state in the making, for a group that has another one.
+/// The keyspaces of a replacement state that is being written.
 #[derive(Clone)]
 pub struct Successor {
     pub(super) data: Space,
-    /// Of the sessions.
     pub(super) home: Space,
 }
 
 impl Store {
-    /// An empty one. It is to be completed, or given up; what a crash leaves of it goes at the next opening.
+    /// Creates an empty staged state. Pass it to `install_state` or `discard_staged_state`. After a
+    /// crash, its rows are deleted when the store is reopened.
     pub fn successor(&self) -> Successor {
         let space = self.published.lock().spaces.draw();
         Successor {
@@ -40,7 +44,8 @@ impl Store {
         }
     }
 
-    /// Adds rows that `is_row` has found good. After an error, call it again with the same ones.
+    /// Adds rows that have passed `is_valid_row`. After an error, call this again with the same
+    /// rows.
     pub fn add_rows<'r>(
         &self,
         successor: &Successor,
@@ -59,7 +64,7 @@ impl Store {
         self.database.write(batch.finish(), false)
     }
 
-    /// Nobody needs it.
+    /// Schedules the deletion of a staged state that will not be installed.
     pub fn give_up(&self, successor: Successor) {
         self.published.lock().spaces.leave(Left {
             space: successor.data,
@@ -68,8 +73,11 @@ impl Store {
         });
     }
 
-    /// The rows are complete: from here on they are the group's, which has the keys of `scope`, as of `applied`, and that is on disk. What was evaluated and not
-    /// written goes as well. `note` is kept until `forget_note`. After an error, call it again: the old state may be lost.
+    /// Durably makes the staged rows the state of `group`, with the given key range and applied
+    /// position. Discards the group's executed but unwritten records. `log_base` is stored until
+    /// `delete_log_base`.
+    ///
+    /// After an error, call this again, because the old state may already be lost.
     pub fn succeed(
         &self,
         group: u32,
@@ -79,7 +87,8 @@ impl Store {
         note: &[u8],
     ) -> Result<(), StoreError> {
         let writing = &mut *self.writing.lock();
-        // A split may make this very group, or this group another one.
+        // A closed apply batch may contain a split that creates this group, or a split of this
+        // group. Write it first.
         let is_split = |closed: &Closed| closed.group != group || closed.off.is_some();
         if writing.closed.iter().any(is_split) {
             self.write_closed(writing, false)?;
@@ -104,8 +113,8 @@ impl Store {
         Ok(())
     }
 
-    /// The group's state counts as of `applied` from here on, with a `note` as of `succeed`, and that is on disk. Close the
-    /// store then: in memory it counts as before.
+    /// Durably overwrites the group's stored applied position, and stores `log_base` as
+    /// `install_state` does. The state in memory is not updated, so close the store afterwards.
     pub fn count_as(&self, group: u32, applied: Applied, note: &[u8]) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let state = self.published.lock().state(group).cloned();
@@ -126,10 +135,11 @@ impl Store {
         batch.put(&METADATA, &installed_key(group), note, &[]);
         self.database.write(batch.finish(), false)?;
         self.flush_tables()?;
-        self.read_flushed() // with it, all other groups are on disk as they are
+        self.read_flushed() // the flush also persisted all other groups
     }
 
-    /// What `succeed` has noted, with the groups: after a crash, this is still to be done.
+    /// Returns the stored log bases with their groups. After a crash, the WAL may not reflect them
+    /// yet.
     pub fn notes(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
         let rows = metadata_of(&self.database.db)?.into_iter();
         Ok(rows
@@ -137,7 +147,8 @@ impl Store {
             .collect())
     }
 
-    /// It is done. What a crash brings back may be done again.
+    /// Deletes a log base once the WAL reflects it. The deletion is not flushed, because handling a
+    /// log base twice is harmless.
     pub fn forget_note(&self, group: u32) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let mut batch = Representation::default();
@@ -146,7 +157,8 @@ impl Store {
         self.database.write(batch.finish(), false)
     }
 
-    /// Removes what no group has any more, as soon as nobody reads it. Cheap when there is nothing.
+    /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are
+    /// none.
     pub fn clear_left(&self) -> Result<(), StoreError> {
         let mut wants_flush = false;
         loop {
@@ -171,14 +183,16 @@ impl Store {
         if let Some((from, end)) = &left.rows {
             return self.database.clear_rows(from, end);
         }
-        // Files go at once, whatever a crash brings back.
+        // Deleting files takes effect immediately. Flush first, so that a crash cannot restore a
+        // group state that refers to them.
         if !left.is_settled {
             self.flush_tables()?;
         }
         self.database.clear_space(left.space.number())
     }
 
-    /// Could this row, without its space, stand in a store? For whoever reads rows of strangers.
+    /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
+    /// `key` excludes the keyspace id.
     pub fn is_row(key: &[u8], value: &[u8]) -> bool {
         check_row(key, value)
     }

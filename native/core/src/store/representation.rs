@@ -1,13 +1,14 @@
-//! A RocksDB WriteBatch, built as bytes: one copy for each write, and no foreign call.
+//! Builds a RocksDB `WriteBatch` directly as bytes, with one copy per write and no FFI calls.
 //!
 //! ```text
 //! 0          8       12
 //! | sequence | count | records …
 //! put:    | 1 | varint key length | key | varint value length | value |
 //! delete: | 0 | varint key length | key |
-//! range:  | 15 | varint length | first key | varint length | key behind the last |
+//! range:  | 15 | varint length | start key | varint length | exclusive end key |
 //! ```
-//! Source: RocksDB `db/write_batch.cc`; the layout is what its own write-ahead log stores, hence stable.
+//! Source: RocksDB `db/write_batch.cc`. The layout is stable because RocksDB stores it in its own
+//!         write-ahead log.
 
 use rocksdb::WriteBatch;
 
@@ -19,7 +20,7 @@ const HEADER_BYTES: usize = 12;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_DELETE_RANGE: u8 = 15;
-/// More than this is not kept for the next burst.
+/// The capacity that `clear` retains for the next batch.
 const KEEP_BYTES: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]
@@ -28,14 +29,15 @@ pub(super) struct Representation {
     count: u32,
     deletions: u32,
     order: Vec<Place>,
-    /// Of the keys that `overlay` brought, as they are stored.
+    /// The hashes of the full RocksDB keys that `add_overlay` added.
     hashes: Vec<u64>,
 }
 
-/// Where a write stands in key order.
+/// A reference to an overlay write, for sorting by key.
 #[derive(Clone, Copy)]
 struct Place {
-    /// The first bytes of the key that differ between keys, as a number: decides most comparisons.
+    /// The first eight bytes after the prefix that all keys share, as a number. It decides most
+    /// comparisons.
     head: u64,
     at: u32,
 }
@@ -49,7 +51,7 @@ impl Representation {
         self.hashes.clear();
     }
 
-    /// Writes so far; each takes one of RocksDB's sequence numbers.
+    /// Returns the number of writes. Each one consumes a RocksDB sequence number.
     pub(super) fn count(&self) -> u32 {
         self.count
     }
@@ -58,12 +60,12 @@ impl Representation {
         self.bytes.len()
     }
 
-    /// Keys among them that are deleted.
+    /// Returns the number of point deletions.
     pub(super) fn deletions(&self) -> u32 {
         self.deletions
     }
 
-    /// The hashes of the clients' keys that it writes.
+    /// Returns the key hashes for invalidating the row cache.
     pub(super) fn hashes(&self) -> &[u64] {
         &self.hashes
     }
@@ -88,7 +90,7 @@ impl Representation {
         self.record(TAG_DELETE, prefix, key);
     }
 
-    /// All keys from `from` on that are less than `end`, both with their groups.
+    /// Deletes all keys in `[from, end)`. Both bounds include their prefix.
     pub(super) fn delete_range(&mut self, from: &[u8], end: &[u8]) {
         self.count += 1;
         self.bytes.push(TAG_DELETE_RANGE);
@@ -107,13 +109,15 @@ impl Representation {
         self.bytes.extend_from_slice(key);
     }
 
-    /// The last write of each key, in key order: a sorted batch finds its places in the memtable faster.
+    /// Adds the last write of each key, in key order. RocksDB inserts a sorted batch into the
+    /// memtable faster.
     pub(super) fn overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);
         let bytes = overlay.held_bytes();
         if let Err(error) = self.bytes.try_reserve(bytes) {
-            panic!("no memory for a write of {bytes} bytes: {error}"); // ends the replica, where a failed allocation would end the process
+            // A panic stops only the node, whereas a failed allocation would abort the process.
+            panic!("cannot allocate {bytes} bytes for a write batch: {error}");
         }
         let order = std::mem::take(&mut self.order);
         let mut stored_key = prefix.to_vec();
@@ -124,7 +128,7 @@ impl Representation {
             if next.is_some_and(|next| {
                 next.head == place.head && overlay.key(&writes[next.at as usize]) == key
             }) {
-                continue; // a later write of the same key
+                continue; // superseded by a later write of the same key
             }
             stored_key.truncate(PREFIX_BYTES);
             stored_key.extend_from_slice(key);
@@ -137,7 +141,7 @@ impl Representation {
         self.order = order;
     }
 
-    /// By key, then in log order.
+    /// Sorts the overlay's writes by key, then by log order.
     fn sort(&mut self, overlay: &Overlay) {
         let writes = overlay.writes();
         let key = |at: u32| overlay.key(&writes[at as usize]);
@@ -155,14 +159,14 @@ impl Representation {
         });
     }
 
-    /// The batch for RocksDB, which copies the bytes.
+    /// Returns a `WriteBatch` with a copy of the bytes.
     pub(super) fn finish(&mut self) -> WriteBatch {
         self.bytes[8..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
         WriteBatch::from_data(&self.bytes)
     }
 }
 
-/// How many first bytes all keys share.
+/// Returns the length of the prefix that all keys share.
 fn common_prefix(overlay: &Overlay) -> usize {
     let mut keys = overlay.writes().iter().map(|write| overlay.key(write));
     let Some(first) = keys.next() else {
@@ -174,7 +178,7 @@ fn common_prefix(overlay: &Overlay) -> usize {
     })
 }
 
-/// The first eight bytes as a number that sorts like them.
+/// Returns the first eight bytes of `key` as a number with the same sort order.
 fn head(key: &[u8]) -> u64 {
     match key.first_chunk::<8>() {
         Some(chunk) => u64::from_be_bytes(*chunk),

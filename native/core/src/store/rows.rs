@@ -1,4 +1,5 @@
-//! The results of one batch while it is evaluated: `CommandResult`s and the bytes that they bring.
+//! Collects the results of one client batch during execution: the encoded `CommandResult`s and
+//! their values.
 
 use super::encode::RESULT_BYTES;
 use crate::command::limits::REPLY_BYTES_MAX;
@@ -7,19 +8,21 @@ pub(super) const OK: u8 = 0;
 pub(super) const CONDITION_FAILED: u8 = 1;
 pub(super) const NOT_A_NUMBER: u8 = 2;
 pub(super) const OVER_LIMIT: u8 = 3;
-/// The record has done too much before: the same command may succeed in another.
+/// The command was not executed, but may succeed in a later record. The usual cause is that this
+/// record has used up its cost budget.
 pub(super) const TOO_MUCH_WORK: u8 = 4;
 
 const PRESENT: u8 = 1;
 const OF_CONDITION: u8 = 2;
 const LEFT_OUT: u8 = 4;
 
-/// Values returned by the batches of one record, with sessions and without: what does not fit is left out.
+/// The limit on value bytes returned by one record. Values beyond it are omitted.
 ///
-/// The two are counted apart because what a session stores must be the same on a replica that nobody asks for results.
+/// Batches with and without a session have separate limits. Sessions store their results, so these
+/// must be identical on a replica that does not produce results for the other batches.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What an operation came to.
+/// The status and numeric result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) status: u8,
@@ -43,7 +46,7 @@ impl Outcome {
 
 #[derive(Default)]
 pub(super) struct Rows {
-    /// Nobody wants the results of this batch, nor does a session store them.
+    /// False if neither the caller nor a session needs the results of this batch.
     wanted: bool,
     results: Vec<u8>,
     data: Vec<u8>,
@@ -57,7 +60,8 @@ impl Rows {
         self.record_values = [0; 2];
     }
 
-    /// `headers`: of the batch, parts of transactions included; there is at most one row for each.
+    /// Starts a batch. `header_count` counts its commands and sub-commands, each of which produces
+    /// at most one result.
     pub(super) fn begin_batch(&mut self, wanted: bool, of_session: bool, headers: usize) {
         self.wanted = wanted;
         self.of_session = of_session;
@@ -80,12 +84,14 @@ impl Rows {
         }
     }
 
-    /// An operation that returns the entry it replaced.
+    /// Adds a successful result that carries a revision and a value, such as the entry that a put
+    /// replaced.
     pub(super) fn previous(&mut self, entry: Option<(u64, &[u8])>) {
         self.entry(OK, 0, 0, entry);
     }
 
-    /// The row of a transaction; `patch_transaction` says later how it went.
+    /// Adds a placeholder result for a transaction, and returns its offset for
+    /// `finish_transaction`.
     pub(super) fn transaction(&mut self) -> usize {
         let at = self.results.len();
         self.outcome(Outcome::DONE);
@@ -96,7 +102,7 @@ impl Rows {
         self.entry(CONDITION_FAILED, OF_CONDITION, position, entry);
     }
 
-    /// Forgets the failed conditions of the transaction at `at`.
+    /// Removes the failed conditions of the transaction at `offset`.
     pub(super) fn forget_conditions(&mut self, at: usize, data: usize) {
         if self.wanted {
             self.results.truncate(at + RESULT_BYTES);
@@ -130,7 +136,7 @@ impl Rows {
         self.push(status, flags, count, value.len() as u32, revision, 0);
     }
 
-    /// The layout of `CommandResult` in `proto/command.fbs`.
+    /// Encodes a `CommandResult` as defined in `proto/command.fbs`.
     fn push(
         &mut self,
         status: u8,

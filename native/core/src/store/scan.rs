@@ -1,4 +1,4 @@
-//! Ordered scans, a page at a time, both ways.
+//! Paged range scans, in ascending or descending order.
 
 use super::encode::{PageHead, PageWriter};
 use super::keys::{PREFIX_BYTES, Stored, USERS, range_rows};
@@ -8,17 +8,21 @@ use super::{Store, StoreError};
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ScanPlan, parse_scan};
 
-/// `ScanRequest.snapshot`: the present, without pinning it.
+/// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
 const PRESENT: u64 = 0;
-/// `ScanRequest.snapshot`: pin a view.
+/// The value of `ScanRequest.snapshot` that pins a new read snapshot.
 const PIN: u64 = 1;
 
 impl Store {
-    /// Answers a `ScanRequest`: appends a `ScanPage` to `out`, without padding. May read from the disk.
+    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`, without padding. May read from
+    /// disk.
     ///
-    /// `now_ms`: any clock that does not go back; pinned views live by it. A pinned view is released with its last
-    /// page. `SnapshotLost`: the view is gone, or of another group. `TooManyViews`: come back later.
-    /// `NotHere`: another group has some of the range, or this one has no state here.
+    /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
+    /// snapshot is released after its last page.
+    ///
+    /// Fails with `SnapshotLost` if the snapshot was released or belongs to another group, and with
+    /// `TooManySnapshots` if no more can be pinned. Fails with `WrongShard` if the group does not
+    /// serve the whole range, or has no state on this node.
     pub fn scan(
         &self,
         group: u32,
@@ -41,7 +45,8 @@ impl Store {
         };
         let page = page(&view, &plan);
         let more = matches!(page, Ok((_, true)));
-        // A view that was opened by this request and whose page failed is known to nobody.
+        // Release the snapshot after its last page. Also release it if its first page failed,
+        // because the client never learns the id.
         if id != 0 && !more && (page.is_ok() || plan.snapshot == PIN) {
             self.views().lock().release(id);
         }
@@ -57,18 +62,18 @@ impl Store {
         Ok(())
     }
 
-    /// Releases a pinned view; unknown ids are fine.
+    /// Releases a pinned read snapshot. Unknown ids are ignored.
     pub fn close_view(&self, id: u64) {
         self.views().lock().release(id);
     }
 
-    /// Releases the pinned views that nobody has used for too long. `scan` does it, too.
+    /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
     pub fn expire_views(&self, now_ms: u64) {
         self.views().lock().expire(now_ms);
     }
 }
 
-/// One page, and whether there is more behind it.
+/// Reads one page. Also returns whether more entries follow.
 fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), StoreError> {
     if plan.system && plan.first == USERS {
         return Ok((users_page(view, plan.keys_only)?, false));
@@ -81,7 +86,8 @@ fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), Stor
     if !plan.end.is_empty() && plan.first >= plan.end {
         return Ok((page, false));
     }
-    // A page is of the keys that it passes, and a view that is being pinned of all: it is of one moment, however stale.
+    // An unpinned page checks for locks only among the keys that it covers. A new pinned snapshot
+    // checks the whole range, because it must be a consistent point in time even if it is stale.
     let demand_home = |first: &[u8], end: &[u8]| match plan.snapshot {
         PRESENT if place.loans.may_change_in(first, end, plan.needs) => Err(StoreError::Lent),
         PIN if place.loans.may_change_in(plan.first, plan.end, u64::MAX) => Err(StoreError::Lent),

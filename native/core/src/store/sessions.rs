@@ -1,8 +1,10 @@
-//! The session table of one group: what exactly-once rests on. In memory, and stored with the data it protects.
+//! The session table of one group, which makes retried batches apply exactly once (Raft thesis,
+//! §6.3). It is held in memory, and written atomically with the data.
 //!
-//! A session is known by the revision of its registration, which anybody can guess, and belongs to whoever knows the secret that
-//! was registered with it. For each batch that the client has not acknowledged, the
-//! table knows the first revision; results that do not follow from it are stored in RocksDB and read for a duplicate.
+//! A session's id is the revision of its registration. Ids can be guessed, so each batch must also
+//! carry the secret that was registered. For each unacknowledged batch, the table holds the first
+//! revision. Results that cannot be derived from that revision are stored in RocksDB, and are read
+//! when a duplicate arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
@@ -21,18 +23,18 @@ const HEAD_VERSION: u8 = 1;
 const HEAD_BYTES: usize = 37;
 const ENTRY_BYTES: usize = 13;
 
-/// Where the results of an applied batch are.
+/// Where the results of an applied batch can be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// They follow from the first revision.
+    /// The results can be derived from the first revision.
     Plain = 0,
-    /// In RocksDB, under the session's id and the sequence.
+    /// The results are in RocksDB, keyed by session id and sequence number.
     Stored = 1,
-    /// Nowhere: they were too large.
+    /// The results were too large to store.
     Nowhere = 2,
 }
 
-/// One applied batch that the client has not acknowledged.
+/// An applied batch that the client has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) first_revision: u64,
@@ -42,34 +44,35 @@ pub(super) struct Answer {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Session {
-    /// `proof` of its secret.
     pub(super) proof: u64,
-    /// Of the last applied batch.
+    /// The sequence number of the last applied batch.
     pub(super) sequence: u64,
     pub(super) acknowledged: u64,
-    /// First revision of the last batch that named the session, applied or not. No two sessions have the same.
+    /// The first revision of the last batch that used the session, whether or not it was applied.
+    /// It is unique among sessions.
     pub(super) last_used: u64,
-    /// The batches `acknowledged + 1` to `sequence`.
+    /// The batches from `acknowledged + 1` to `sequence`.
     pub(super) window: VecDeque<Answer>,
 }
 
-/// Whoever knows the secret can tell this, and not the other way round: SipHash-2-4 of its eight bytes, under the key 0, 1, … 15.
+/// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, with the key bytes 0
+/// to 15.
 ///
-/// Backups are for any client, and sessions are in them. They must not say what opens the session of somebody else.
+/// Backups contain sessions and are available to clients, so they must not reveal the secrets.
 pub(super) fn proof(secret: u64) -> u64 {
-    #[allow(deprecated)] // by its name this one is SipHash-2-4 for ever, and the others are not
+    #[allow(deprecated)] // Only this deprecated hasher is guaranteed to remain SipHash-2-4.
     let mut hasher = SipHasher::new_with_keys(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
     hasher.write(&secret.to_le_bytes());
     hasher.finish()
 }
 
 impl Session {
-    /// The answer of an applied, unacknowledged batch.
+    /// Returns the entry for an applied, unacknowledged batch.
     pub(super) fn answer(&self, sequence: u64) -> Answer {
         self.window[(sequence - self.acknowledged - 1) as usize]
     }
 
-    /// Sequences whose results are in RocksDB, up to `last`.
+    /// Returns the sequence numbers up to `last` whose results are in RocksDB.
     pub(super) fn stored_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
         let sequences = self.acknowledged + 1..=last.min(self.sequence);
         sequences.filter(|&sequence| self.answer(sequence).kept == Kept::Stored)
@@ -79,7 +82,7 @@ impl Session {
 #[derive(Default)]
 pub(super) struct SessionTable {
     pub(super) sessions: FxHashMap<u64, Session>,
-    /// Ids by `last_used`: the first gives way when there are too many.
+    /// Maps `last_used` to the session id. The first session is evicted when the table is full.
     pub(super) order: BTreeMap<u64, u64>,
 }
 
@@ -94,23 +97,23 @@ impl SessionTable {
         heads.seek_to_first();
         while let Some((key, value)) = heads.item() {
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
-                return Err(StoreError::damaged("a session without an id"));
+                return Err(StoreError::damaged("a session row has a malformed key"));
             };
             let id = u64::from_be_bytes(id);
             let session = decode_head(value)
-                .ok_or_else(|| StoreError::damaged("a session of another form"))?;
+                .ok_or_else(|| StoreError::damaged("a session row has a malformed value"))?;
             table.order.insert(session.last_used, id);
             table.sessions.insert(id, session);
             heads.next();
         }
         heads.status()?;
         if table.order.len() != table.sessions.len() {
-            return Err(StoreError::damaged("two sessions used at one revision"));
+            return Err(StoreError::damaged("two sessions have the same last-used revision"));
         }
         Ok(table)
     }
 
-    /// Takes over what a burst did, once it is closed.
+    /// Commits the staged sessions of an apply batch that is being closed.
     pub(super) fn commit(&mut self, drafts: Vec<Draft>) {
         for draft in drafts {
             if let Some(old) = self.sessions.get(&draft.id) {
@@ -133,11 +136,11 @@ impl SessionTable {
     }
 }
 
-/// The stored form of a session, behind `h` and its id. Little-endian.
+/// Encodes the value of a session row. Numbers are little-endian.
 ///
 /// ```text
-/// 0             1        9          17             25          33
-/// | version = 1 | proof  | sequence | acknowledged | last used | n u32 | n × (first revision u64, count u32, kept u8) |
+/// 0             1             9          17             25          33
+/// | version = 1 | secret hash | sequence | acknowledged | last used | n u32 | n × (first revision u64, count u32, location u8) |
 /// ```
 pub(super) fn encode_head(out: &mut Vec<u8>, draft: &Draft, base: Option<&Session>) {
     out.clear();
@@ -165,15 +168,14 @@ pub(super) fn encode_head(out: &mut Vec<u8>, draft: &Draft, base: Option<&Sessio
     }
 }
 
-/// Is this the stored form of a session?
 pub(super) fn is_session(value: &[u8]) -> bool {
     decode_head(value).is_some()
 }
 
 fn decode_head(value: &[u8]) -> Option<Session> {
     let (head, window) = value.split_first_chunk::<HEAD_BYTES>()?;
-    let number = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
-    let length = u32::from_le_bytes(head[33..37].try_into().expect("four bytes"));
+    let number = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("the slice has 8 bytes"));
+    let length = u32::from_le_bytes(head[33..37].try_into().expect("the slice has 4 bytes"));
     let session = Session {
         proof: number(1),
         sequence: number(9),
@@ -207,7 +209,8 @@ fn decode_answer(entry: &[u8]) -> Option<Answer> {
 
 #[cfg(test)]
 mod tests {
-    /// The reference's own example; another value would lock everybody out of their sessions.
+    /// The test vector of the reference implementation. A different hash would lock all clients out
+    /// of their sessions.
     #[test]
     fn a_proof_is_siphash_2_4() {
         assert_eq!(super::proof(0x0706_0504_0302_0100), 0x93f5_f579_9a93_2462);

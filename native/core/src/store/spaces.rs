@@ -1,11 +1,13 @@
-//! Where rows stand: a number in front of each of them. A group that is given another state has it written into another space,
-//! beside the old one. What no group has any more goes in the background.
+//! Keyspaces: the numeric prefixes of RocksDB keys. A replacement state for a group is written into
+//! a new keyspace, next to the old one. Rows that no group owns any more are deleted in the
+//! background.
 
 use std::sync::Arc;
 
 use super::keys::Rows;
 
-/// Whoever has rows there, or reads in it, holds a clone. 0: nothing of any group stands there.
+/// A reference-counted keyspace id. Every group and reader that uses the keyspace holds a clone.
+/// Keyspace 0 holds only metadata.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Space(Arc<u32>);
 
@@ -15,33 +17,34 @@ impl Space {
     }
 }
 
-/// What no group has any more.
+/// Rows that no group owns any more.
 pub(super) struct Left {
     pub(super) space: Space,
-    /// None: all of the space.
+    /// The range to delete, or `None` for the whole keyspace.
     pub(super) rows: Option<Rows>,
-    /// That nobody has it is on disk. Before that a crash may give it back.
+    /// True if the change of ownership is flushed. Until then, a crash may return the rows to their
+    /// group.
     pub(super) is_settled: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Spaces {
-    /// The highest number that was ever given out.
+    /// The highest id in use so far.
     last: u32,
     left: Vec<Left>,
 }
 
 impl Spaces {
-    /// A space that the store was found to have.
+    /// Registers a keyspace that was found when the store was opened.
     pub(super) fn found(&mut self, number: u32) -> Space {
         self.last = self.last.max(number);
         Space(Arc::new(number))
     }
 
-    /// A space in which nothing stands.
+    /// Returns a new, empty keyspace.
     pub(super) fn draw(&mut self) -> Space {
         let next = self.last.checked_add(1);
-        self.found(next.expect("no disk has room for so many"))
+        self.found(next.expect("keyspace ids are exhausted"))
     }
 
     pub(super) fn leave(&mut self, left: Left) {
@@ -51,8 +54,9 @@ impl Spaces {
         self.left.push(left);
     }
 
-    /// Something that may go now. A whole space goes with its files, so nobody may read in it; single rows stay visible to whoever
-    /// does.
+    /// Removes and returns garbage that can be deleted now. A whole keyspace must have no readers,
+    /// because its files are deleted. A range of rows can be deleted at any time, because it stays
+    /// visible to existing snapshots.
     pub(super) fn take_idle(&mut self) -> Option<Left> {
         let is_idle = |left: &Left| left.rows.is_some() || Arc::strong_count(&left.space.0) == 1;
         let idle = self.left.iter().position(is_idle)?;

@@ -1,18 +1,23 @@
-//! A group parts with some of its keys, or with all: another one has them from then on, in the same space. Nothing is copied.
+//! Shard splits. The parent hands some or all of its keys to a child group. The rows stay in the
+//! same keyspace, so nothing is copied.
 //!
 //! ```text
-//! evaluated   the burst ends with the record, and notes the split
-//! written     one batch with the burst, the states of both groups, and where the log of the new one begins
-//! published   the new group can be read, and is told as a birth
+//! execute   the split record ends the apply batch
+//! write     one write batch holds the apply batch, both group states and the child's log base
+//! publish   the child becomes readable, and `take_split_children` reports it
 //! ```
-//! SAFETY: every key belongs to one group at every moment.
-//! Claim:   a crash leaves the group whole, or both parts; and what comes of the record follows from the log alone.
-//! Why:     both states are in one batch. The record is judged by the bounds that the records before have left. Whether the new
-//!          group is made here depends on this replica: it may have come by a snapshot, or have gone already. The old
-//!          one gives up the keys all the same.
-//! Rests:   no record is evaluated behind a split before that is written (`Busy`). States come and go under the lock of `writing`
-//!          alone, and only when no closed burst could make the same group (`write_closed`).
-//! Checked: tests/store/split.rs; tests/engine/split.rs, where the power fails at every file operation.
+//! SAFETY: every key belongs to exactly one group at all times.
+//! Claim:   a crash leaves either the unsplit parent or both halves, and the effect of the record
+//!          depends only on the log.
+//! Why:     both group states are in one write batch. The split is validated against the key range
+//!          that the preceding records produced. Only the local creation of the child depends on
+//!          this node, where the child may already exist from a snapshot or have a tombstone. The
+//!          parent gives up the keys in either case.
+//! Assumes: no record after a split is executed until the split is written (`Busy`). Group states
+//!          are created and deleted only under the `writer` lock, and only when no closed apply
+//!          batch could create the same group (`write_closed`).
+//! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
+//!          file operation.
 
 use std::sync::Arc;
 
@@ -29,34 +34,35 @@ use super::state::State;
 use super::{Applied, Scope};
 use crate::command::Split;
 
-/// A group that a split has made here.
+/// A group that a split created on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Birth {
     pub group: u32,
     pub parent: u32,
-    /// As of the split record: the log of the new group begins behind it.
+    /// The position of the split record. The child's log begins after it.
     pub applied: Applied,
-    /// The `ConfState` with which it begins.
+    /// The child's initial `ConfState`, encoded.
     pub conf: Vec<u8>,
 }
 
-/// What becomes of a group that is split.
+/// The effects of a split.
 pub(super) struct Parted {
-    /// From here on.
+    /// The parent's descriptor after the split.
     pub(super) place: Arc<Place>,
     pub(super) off: Off,
 }
 
-/// The keys that it parts with.
+/// The destination of the keys that the parent gives up.
 pub(super) enum Off {
-    /// They make another group.
+    /// The keys form a new group on this node.
     Made(Arc<Place>, Birth),
-    /// Another replica of that group is here, or was: the rows go.
+    /// This node already has, or once had, a replica of the child. The parent's copy of the rows is
+    /// deleted.
     Given(Space, [Rows; 2]),
 }
 
 impl Burst<'_> {
-    /// A split that cannot be done is no error: nothing happens.
+    /// Executes a split record. An invalid split is ignored, and is not an error.
     pub(super) fn split(&mut self, payload: &[u8]) {
         let (group, scope) = (self.context.group, &self.context.place.scope);
         let split = Split::decode(payload);
@@ -69,7 +75,7 @@ impl Burst<'_> {
 }
 
 impl Published {
-    /// What is to be written for a split of `parent` that was found possible.
+    /// Computes the descriptors that result from a validated split of `parent`.
     pub(super) fn part(
         &mut self,
         parent: u32,
@@ -77,10 +83,10 @@ impl Published {
         applied: Applied,
         split: Split,
     ) -> Parted {
-        let (rest, off) = place.scope.split(&split.key).expect("it is possible");
+        let (rest, off) = place.scope.split(&split.key).expect("the split was validated during execution");
         let (staying, going) = place.loans.split(&off);
         let data = match rest.has_all_keys() {
-            true => self.spaces.draw(), // the other group has the old one for itself
+            true => self.spaces.draw(), // the child takes over the old keyspace
             false => place.data.clone(),
         };
         let is_known =
@@ -105,7 +111,7 @@ impl Published {
     }
 }
 
-/// Adds a group's state.
+/// Adds the row with a group's `GroupState` to `batch`.
 pub(super) fn put_state(batch: &mut Representation, group: u32, place: &Place, applied: Applied) {
     let state = State {
         data: place.data.number(),
@@ -116,7 +122,7 @@ pub(super) fn put_state(batch: &mut Representation, group: u32, place: &Place, a
     batch.put(&METADATA, &state_key(group), &state.encode(), &[]);
 }
 
-/// Adds a group that a split makes, and where its log begins.
+/// Adds a split child's group state, transaction locks and log base to `batch`.
 pub(super) fn put_birth(batch: &mut Representation, place: &Place, birth: &Birth) {
     put_state(batch, birth.group, place, birth.applied);
     place

@@ -1,4 +1,5 @@
-//! A group as the store keeps it: where its rows stand, and how far it is applied. And what is kept of groups that were removed.
+//! The metadata rows of a group: its keyspaces, key range and applied position, and the tombstone
+//! that remains after its removal.
 
 use rocksdb::DB;
 
@@ -11,20 +12,19 @@ const FIXED_BYTES: usize = 62;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// The space of its data, which others may share.
+    /// The keyspace of the data and timers. Other groups may share it.
     pub(super) data: u32,
-    /// That of its sessions.
     pub(super) home: u32,
     pub(super) scope: Scope,
     pub(super) applied: Applied,
 }
 
 impl State {
-    /// All numbers little-endian.
+    /// Encodes the state. Numbers are little-endian.
     ///
     /// ```text
-    /// 0             1          5          9           10                 12               14
-    /// | version = 2 | data u32 | home u32 | system u8 | start length u16 | end length u16 | applied, 48 bytes | start … | end … |
+    /// 0             1                   5                      9           10                 12               14
+    /// | version = 2 | data keyspace u32 | session keyspace u32 | system u8 | start length u16 | end length u16 | applied, 48 bytes | start … | end … |
     /// ```
     pub(super) fn encode(&self) -> Vec<u8> {
         let Scope { start, end, system } = &self.scope;
@@ -42,10 +42,10 @@ impl State {
     }
 
     pub(super) fn decode(value: &[u8]) -> Result<State, StoreError> {
-        let damaged = || StoreError::damaged("a group in another form");
+        let damaged = || StoreError::damaged("a group state row is malformed");
         let (fixed, keys) = value.split_at_checked(FIXED_BYTES).ok_or_else(damaged)?;
         let small =
-            |at: usize| u32::from_le_bytes(fixed[at..at + 4].try_into().expect("four bytes"));
+            |at: usize| u32::from_le_bytes(fixed[at..at + 4].try_into().expect("the slice has 4 bytes"));
         let length = |at: usize| usize::from(u16::from_le_bytes([fixed[at], fixed[at + 1]]));
         let (start, end) = keys.split_at_checked(length(10)).ok_or_else(damaged)?;
         if fixed[0] != VERSION || fixed[9] > 1 || end.len() != length(12) {
@@ -64,7 +64,8 @@ impl State {
     }
 }
 
-/// `| index u64 | term u64 | log time u64 | revision u64 | cluster, 16 bytes |`, all numbers little-endian.
+/// Encodes `| index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |`. Numbers
+/// are little-endian.
 pub(super) fn encode_applied(applied: Applied) -> [u8; 48] {
     let mut value = [0; 48];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
@@ -76,7 +77,7 @@ pub(super) fn encode_applied(applied: Applied) -> [u8; 48] {
 }
 
 fn decode_applied(value: &[u8]) -> Applied {
-    let number = |at: usize| u64::from_le_bytes(value[at..at + 8].try_into().expect("eight bytes"));
+    let number = |at: usize| u64::from_le_bytes(value[at..at + 8].try_into().expect("the slice has 8 bytes"));
     Applied {
         index: number(0),
         term: number(8),
@@ -86,7 +87,7 @@ fn decode_applied(value: &[u8]) -> Applied {
     }
 }
 
-/// The groups of a store, with their numbers.
+/// Returns the id and state of every group in the store.
 pub(super) fn groups_of(db: &DB) -> Result<Vec<(u32, State)>, StoreError> {
     let rows = metadata_of(db)?.into_iter();
     let groups =
@@ -94,16 +95,16 @@ pub(super) fn groups_of(db: &DB) -> Result<Vec<(u32, State)>, StoreError> {
     groups.map(|(group, state)| Ok((group, state?))).collect()
 }
 
-/// A replica of a group was removed from this node, and all with lower ids.
+/// Records that a group's replicas with ids up to `replica_id` were removed from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tombstone {
     pub(super) replica: u64,
-    /// The log and the snapshots of that replica are still to go.
+    /// True until the replica's log and snapshots are deleted.
     pub(super) is_underway: bool,
 }
 
 impl Tombstone {
-    /// `| replica u64 LE | 1: still under way |`
+    /// Encodes `| replica id u64 LE | 1 if in progress, u8 |`.
     pub(super) fn encode(&self) -> [u8; 9] {
         let mut value = [u8::from(self.is_underway); 9];
         value[..8].copy_from_slice(&self.replica.to_le_bytes());
@@ -114,7 +115,7 @@ impl Tombstone {
         let (replica, rest) = value
             .split_first_chunk::<8>()
             .filter(|(_, rest)| rest.len() == 1)
-            .ok_or_else(|| StoreError::damaged("a removed group in another form"))?;
+            .ok_or_else(|| StoreError::damaged("a tombstone row is malformed"))?;
         Ok(Tombstone {
             replica: u64::from_le_bytes(*replica),
             is_underway: rest[0] != 0,

@@ -1,4 +1,4 @@
-//! What a store says about itself.
+//! Store statistics, for status and metrics.
 
 use rocksdb::properties;
 
@@ -6,10 +6,10 @@ use super::database::Database;
 use super::keys::data_rows;
 use super::{Scope, Store};
 
-/// Sizes in bytes. Estimates are RocksDB's.
+/// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// Of live table files.
+    /// The size of the live table files.
     pub bytes: u64,
     pub memtable_bytes: u64,
     pub cache_bytes: u64,
@@ -19,17 +19,17 @@ pub struct StoreStatus {
     pub compaction_pending_bytes: u64,
     /// Failed flushes and compactions since the store was opened.
     pub background_errors: u64,
-    /// Writes are slowed down or stopped.
+    /// True if RocksDB has slowed down or stopped writes.
     pub stalled: bool,
-    /// Pinned views.
+    /// The number of pinned scan snapshots and cross-shard snapshots.
     pub views: u64,
-    /// None while records are being evaluated.
+    /// The number of sessions, or `None` if a group was busy executing records.
     pub sessions: Option<u64>,
 }
 
 impl Store {
-    /// Which keys a group has, and about how many bytes they and their values take on disk. None: the group has no state here.
-    /// Some microseconds.
+    /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
+    /// group has no state on this node. Takes a few microseconds.
     pub fn place(&self, group: u32) -> Option<(Scope, u64)> {
         let place = self.published.lock().state(group)?.place.clone();
         let scope = place.scope.clone();
@@ -60,7 +60,8 @@ pub(super) fn is_stalled(database: &Database) -> bool {
         || property(database, properties::ACTUAL_DELAYED_WRITE_RATE) != 0
 }
 
-/// 0 where RocksDB does not say: these numbers inform, nothing is decided by them.
+/// Returns an integer property of RocksDB, or zero if it is unavailable. These values are only
+/// informational.
 fn property(database: &Database, name: &properties::PropName) -> u64 {
     database
         .db

@@ -1,20 +1,25 @@
-//! One store: what is evaluated and what is written, by whom it is read, and in which order.
+//! The `Store` type, and the first of the two steps that apply records.
 //!
-//! Applying has two steps. *Evaluate* takes records into the open burst of their group and tells what comes of each. *Write*
-//! closes the burst and writes it to RocksDB. Evaluation goes on meanwhile, into the next burst.
+//! *Execute* computes the results of records, and collects their effects in the group's open apply
+//! batch. *Write* (`Store::write_all`) closes that apply batch and writes it to RocksDB. During the
+//! write, execution continues into the next apply batch.
 //!
-//! SAFETY: results are given out before anything is written.
-//! Claim:   a result, once out, is what every replica makes of the record, also this one after a crash.
-//! Why:     the state machine is RocksDB with the closed burst upon it and the open one upon that. Evaluation looks from the
-//!          top: into the open burst, then into RocksDB, and refuses (`Busy`) to look further while a closed burst stands
-//!          between them. So it sees all records before its own and nothing else, wherever bursts end. A burst is
-//!          written with the applied index in one batch: a crash loses it as a whole, and it is evaluated again from the
-//!          log, to the same end.
-//! Rests:   records are handed over when they are committed and on this disk (the engine); nothing that decides a
-//!          result comes from elsewhere than log and state.
-//! Checked: `tests/store/model.rs`, where bursts, writes and crashes fall anywhere; `tests/store/evaluate.rs`.
+//! SAFETY: results are returned before anything is written.
+//! Claim:   a returned result is the one that every replica computes for the record, including this
+//!          replica after a crash.
+//! Why:     the state consists of three layers: RocksDB, the closed apply batch and the open one. A
+//!          lookup checks the open apply batch, then RocksDB, and fails with `Busy` if a closed
+//!          apply batch lies between them. A record therefore sees exactly the records before it,
+//!          regardless of apply batch boundaries. An apply batch is written atomically with the
+//!          applied index, so a crash loses all of it, and replaying the log produces the same
+//!          results.
+//! Assumes: the storage engine passes in only records that are committed and locally durable
+//!          (safety rule 4). Results depend only on the log and the state.
+//! Tested:  `tests/store/model.rs`, with random apply batch boundaries, writes and crashes;
+//!          `tests/store/evaluate.rs`.
 //!
-//! `writing.rs` has the second step. Locks, in this order: `writing`, for as long as a write lasts; that of the group in `fronts`, for a call of evaluate; `published`, for moments.
+//! Lock order: `writer` (held for a whole write), then the group's lock in `apply_states` (held for
+//! a call of `execute`), then `published` (held briefly).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,8 +49,9 @@ use super::{StoreError, StoreOptions};
 use crate::panics::caught;
 use crate::record::RecordView;
 
-/// How far a group is applied: index, term and log time (ms) of the last record. `revision` is the last one that any applied
-/// record has taken. `cluster` is the id of the cluster: what its first blank record carries; zeros until that is applied.
+/// How far a group has applied its log. `index`, `term` and `time` (log time in ms) are those of
+/// the last record, and `revision` is the last revision assigned. `cluster_id` comes from the first
+/// no-op entry, and is all zeros until that entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     pub index: u64,
@@ -57,15 +63,19 @@ pub struct Applied {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyMode {
-    /// Encode what becomes of each batch. Without, nothing is encoded but what sessions store.
+    /// If true, a result is encoded for each client batch. If false, only the results that sessions
+    /// store are encoded.
     pub results: bool,
-    /// Never wait for a disk: where RocksDB would stall, or a value is not in memory, `Busy`.
+    /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
+    /// read. This is for inline execution on a latency-sensitive thread.
     pub no_slowdown: bool,
 }
 
-/// The state machine of all groups of a replica. Share it as `Arc<Store>`: reads go on beside evaluation and writing.
+/// The state machine of all groups of a node. Share it as `Arc<Store>`: reads run concurrently with
+/// execution and writes.
 ///
-/// Dropping it does not flush; what is not flushed is applied again from the log. A `ReadView` keeps the files open.
+/// Dropping the store does not flush it; unflushed records are applied again from the log. A
+/// `ReadSnapshot` keeps the database open.
 pub struct Store {
     views: Mutex<Views>,
     pub(super) cuts: Mutex<Cuts>,
@@ -75,24 +85,23 @@ pub struct Store {
     pub(super) database: Arc<Database>,
     pub(super) recent: RecentValues,
     pub(super) digested: Mutex<Option<Digested>>,
-    /// Keys deleted since the last flush.
     pub(super) deletions: AtomicU32,
-    /// Bytes written since then.
     pub(super) written: AtomicU64,
-    /// Of the database, when it was last asked how far each group is flushed.
+    /// RocksDB's super version when the flushed indexes were last refreshed.
     pub(super) flushed_version: AtomicU64,
     limits: StoreLimits,
 }
 
 impl Store {
-    /// Opens the store in `path`, or creates it. Reads the session tables of all groups.
+    /// Opens or creates the store in `path`, and loads the session tables of all groups.
     ///
-    /// `identity` says whose it is: cluster and replica, 1 to 64 bytes, written into a new store and compared with that
-    /// of an existing one (`Identity`). `Version`, `Damaged`, `DiskFull` and `Io` leave everything as it was.
+    /// `identity` has 1 to 64 bytes and identifies the cluster and the node. It is written into a
+    /// new store. An existing store with another identity fails with `IdentityMismatch`. The errors
+    /// `UnsupportedFormat`, `Corrupted`, `DiskFull` and `Io` leave the store unchanged.
     pub fn open(path: &Path, identity: &[u8], options: StoreOptions) -> Result<Store, StoreError> {
         assert!(
             (1..=64).contains(&identity.len()),
-            "an identity of {} bytes",
+            "the store identity must have 1 to 64 bytes, but has {}",
             identity.len()
         );
         let database = Arc::new(Database::open(path, identity, &options)?);
@@ -145,7 +154,7 @@ impl Store {
         })
     }
 
-    /// Those that have a state, ascending.
+    /// Returns the ids of the groups that have state, in ascending order.
     pub fn groups(&self) -> Vec<u32> {
         let published = self.published.lock();
         let groups = published.groups.iter();
@@ -155,12 +164,14 @@ impl Store {
         groups
     }
 
-    /// How far the group is applied: evaluated, written, and seen by reads. No I/O.
+    /// Returns the position up to which the group is executed, written and visible to reads. Does
+    /// no I/O.
     pub fn applied(&self, group: u32) -> Applied {
         self.published.lock().applied(group)
     }
 
-    /// The applied index that a crash would leave, as last seen by `open`, `flush` or `refresh_flushed`. No I/O.
+    /// Returns the applied index that would survive a crash, as last seen by `open`, `flush` or
+    /// `refresh_flushed`. Does no I/O.
     pub fn flushed(&self, group: u32) -> u64 {
         self.published
             .lock()
@@ -169,14 +180,19 @@ impl Store {
             .map_or(0, |progress| progress.flushed)
     }
 
-    /// Evaluates records that follow each other and what was evaluated before; tells how far that is now.
+    /// Executes consecutive records that follow the last executed one, and returns the new
+    /// position.
     ///
-    /// May end early, at the end of a record, when the open burst has grown large: compare the index that comes back, write,
-    /// and call again with the rest. With `mode.results`, appends one block for each record to `results` (see
-    /// `Burst::record`): final, whatever happens to the write.
+    /// The call stops early, at a record boundary, when the open apply batch is full. Check the
+    /// returned index, write the apply batch, and call again with the remaining records. If
+    /// `mode.results` is set, one block per record is appended to `results` (see
+    /// `Executor::execute_record`). These results are final, even if the later write fails.
     ///
-    /// On an error nothing has changed, `results` included. `Busy`: a record needs what a closed burst holds, or, with
-    /// `no_slowdown`, what is on a disk; or the last record has split the group, which is to be written first. `Log`: a record cannot be applied, now or ever; a panic is such an error, too.
+    /// On an error, nothing has changed, including `results`:
+    /// - `Busy`: a closed apply batch or a pending split must be written first, or `no_slowdown` is
+    ///   set and the work would block.
+    /// - `InvalidEntry`: a record can never be applied. A panic during execution is reported this
+    ///   way too.
     pub fn evaluate<'r>(
         &self,
         group: u32,
@@ -216,7 +232,7 @@ impl Store {
         let done = done.unwrap_or_else(|panic| {
             Err(StoreError::log(
                 index,
-                format!("a defect in eraft: {panic}"),
+                format!("internal error (a bug in eraft): {panic}"),
             ))
         });
         if let Err(error) = done {
@@ -232,28 +248,30 @@ impl Store {
         Ok(front.open.applied)
     }
 
-    /// The memory that is held by what is evaluated and not closed, about.
+    /// Returns the approximate memory use of the group's open apply batch.
     pub fn open_bytes(&self, group: u32) -> usize {
         self.fronts.open_bytes(group)
     }
 
-    /// The last record has split the group: that is to be written now.
+    /// Returns true if the last executed record is a split, which must be written before execution
+    /// continues.
     pub fn is_splitting(&self, group: u32) -> bool {
         let slot = self.fronts.find(group);
         slot.is_some_and(|slot| slot.lock().open.split.is_some())
     }
 
-    /// The memory that is held by the open bursts of all groups but `others`.
+    /// Returns the memory use of the open apply batches of all groups except `excluded`.
     pub fn open_bytes_without(&self, others: &[u32]) -> usize {
         self.fronts.open_bytes_without(others)
     }
 
-    /// The group that holds most of it, except `others`.
+    /// Returns the group with the largest open apply batch, ignoring `excluded`.
     pub fn fullest_without(&self, others: &[u32]) -> Option<u32> {
         self.fronts.fullest_without(others)
     }
 
-    /// Evaluates, then writes: for whoever does not need the results before. Errors are those of either.
+    /// Executes and then writes, for callers that do not need the results early. Returns the errors
+    /// of either step.
     pub fn apply<'r>(
         &self,
         group: u32,
@@ -277,19 +295,21 @@ impl Store {
         &self.views
     }
 
-    /// To be called every second or so: compactions rest as long as that holds nobody up. Some microseconds.
+    /// Turns compaction throttling on or off, depending on the compaction backlog. Call this about
+    /// once per second. Takes a few microseconds.
     pub fn pace_compactions(&self) {
         self.database.haste.judge(&self.database);
     }
 
-    /// Sizes and states, for metrics. Some microseconds.
+    /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
         let sessions = self.fronts.sessions();
         let views = self.views.lock().len() + self.cuts.lock().len();
         status(&self.database, views, sessions)
     }
 
-    /// RocksDB slows writes down, or has stopped them, because flushes or compactions lag.
+    /// Returns true if RocksDB has slowed down or stopped writes because flushes or compactions are
+    /// lagging.
     pub fn is_stalled(&self) -> bool {
         super::status::is_stalled(&self.database)
     }

@@ -1,4 +1,5 @@
-//! Transactions: all conditions hold and all operations succeed, or nothing happens.
+//! The transact command. It takes effect only if all its conditions hold and all its operations
+//! succeed.
 
 use super::StoreError;
 use super::burst::Burst;
@@ -6,7 +7,7 @@ use super::rows::{CONDITION_FAILED, OK, Outcome};
 use crate::command::{Command, Commands, kind};
 
 impl Burst<'_> {
-    /// Takes the parts of `command` from `parts`.
+    /// Executes a transaction, and consumes its conditions and operations from `parts`.
     pub(super) fn transact(
         &mut self,
         command: &Command<'_>,
@@ -33,7 +34,8 @@ impl Burst<'_> {
         if failed > 0 && outcome.status == OK {
             outcome = Outcome::refused(CONDITION_FAILED);
         } else if failed > 0 {
-            self.rows.forget_conditions(row, data); // it was refused before all were looked at
+            // The cost budget ran out before all conditions were checked.
+            self.rows.forget_conditions(row, data);
             failed = 0;
         }
         if outcome.status == OK {
@@ -45,7 +47,7 @@ impl Burst<'_> {
         Ok(())
     }
 
-    /// A condition that does not hold is reported with the entry as it is.
+    /// Checks one condition. If it fails, adds a result with the key's current entry.
     fn holds(&mut self, condition: &Command<'_>, position: u16) -> Result<bool, StoreError> {
         let current = self.look(condition.key)?;
         let entry = current.entry(&self.open.overlay);
@@ -56,7 +58,7 @@ impl Burst<'_> {
             kind::VALUE_IS => entry.is_some_and(|(_, value)| value == condition.value),
             kind::EXISTS => entry.is_some(),
             kind::ABSENT => entry.is_none(),
-            kind => unreachable!("the verifier lets no condition of kind {kind} through"),
+            kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
         };
         if !holds {
             self.rows.failed_condition(position, entry);

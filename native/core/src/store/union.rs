@@ -1,8 +1,10 @@
-//! Shards become one group: in a store that nobody serves yet, made of a backup or of what is left of a cluster.
+//! Merges all shards into one group. This runs offline, during a restore from backup or an unsafe
+//! recovery.
 //!
-//! Their keys are written into one space from the start, so that the last step copies nothing. Sessions belong to the group that they
-//! were opened in, and other groups have given out the same numbers. So only those stay whose group goes on under its number: whoever
-//! repeats a write of another one hears that its session has expired, and never that it is somebody else's, or that the write is new.
+//! The keys of all shards are written into one keyspace from the start, so the final step copies
+//! nothing. Session ids are unique only within a group, so only the sessions of the surviving group
+//! are kept. A client that retries a write from another group's session is told that the session
+//! has expired. Its write is never treated as new, or as having the wrong secret.
 
 use super::keys::{
     METADATA, PREFIX_BYTES, Stored, data_prefix, installed_key, keyed_rows, state_key,
@@ -13,7 +15,8 @@ use super::{Applied, Scope, Store, StoreError, Successor};
 const BATCH_BYTES: usize = 1024 * 1024;
 
 impl Applied {
-    /// As far as both: no index, term or revision of either comes again behind it.
+    /// Returns the field-wise maximum of two positions, so that no index, term or revision of
+    /// either is reused after it.
     pub fn with(self, other: Applied) -> Applied {
         Applied {
             index: self.index.max(other.index),
@@ -26,8 +29,11 @@ impl Applied {
 }
 
 impl Store {
-    /// For the state of one shard: its keys are to stand among those of `whole`, and its sessions and users if it `goes_on`. What other shards have
-    /// put there in its `scope` goes: they do not know yet that these keys have left them.
+    /// Returns the staged state into which one shard is loaded. Its client keys go into `merged`,
+    /// and so do its sessions and users if `keeps_sessions` is set.
+    ///
+    /// Rows that other shards have already written in `key_range` are deleted. Those shards are
+    /// stale: they have not applied the split that took these keys from them.
     pub fn successor_in(
         &self,
         whole: &Successor,
@@ -40,7 +46,8 @@ impl Store {
             false => self.published.lock().spaces.draw(),
         };
         let data = match scope.system {
-            true => self.published.lock().spaces.draw(), // where shards have lived is of no use there
+            // system keys (placement) are dropped in the merge
+            true => self.published.lock().spaces.draw(),
             false => whole.data.clone(),
         };
         for (from, end) in keyed_rows(data.number(), scope) {
@@ -51,7 +58,8 @@ impl Store {
         Ok(Successor { data, home })
     }
 
-    /// Each shard has a log time of its own. Gives the keys that this one `keeps` as long to live from `time` on as they have now.
+    /// Moves the expiry times of the group's keys from its own log time to `time`, preserving the
+    /// remaining TTLs. Only keys for which `owns_key` is true are changed.
     fn carry_over(
         &self,
         group: u32,
@@ -69,7 +77,7 @@ impl Store {
             batch.clear();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
-                // Its timer stays: one that is early is set anew when it is due.
+                // The timer is left unchanged. A timer that fires early is rescheduled.
                 if let Some(row) = view.get(&data_prefix(space), key)?.filter(|_| keeps(key)) {
                     let stored = Stored::open(&row)?;
                     let expires = stored.expires.saturating_add(later);
@@ -82,7 +90,8 @@ impl Store {
         Ok(timers.status()?)
     }
 
-    /// By their first keys; of two with the same one, the older one first.
+    /// Returns the shards ordered by start key, and then by group id, which puts older shards
+    /// first.
     fn shards_in_order(&self) -> Vec<(u32, Scope)> {
         let scoped = |group| Some((group, self.place(group)?.0));
         let mut shards: Vec<_> = self.groups().into_iter().filter_map(scoped).collect();
@@ -90,14 +99,16 @@ impl Store {
         shards
     }
 
-    /// From here on `group` has all that stands in `whole`, and there is no other group, nor was there ever one. Close the store then.
+    /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
+    /// all other groups. Close the store afterwards.
     pub fn unite(&self, group: u32, whole: &Successor) -> Result<(), StoreError> {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
         let applied = applied.reduce(Applied::with).unwrap_or_default();
         let shards = self.shards_in_order();
         for (place, (shard, scope)) in shards.iter().enumerate() {
-            // One that lags still has loans and timers for keys that a split has given to a later one.
+            // A stale shard still has locks and timers for keys that a split has moved to a
+            // descendant.
             let heirs = shards[place + 1..].iter().map(|(_, heir)| heir);
             let heirs: Vec<_> = heirs.filter(|heir| scope.contains(&heir.start)).collect();
             let keeps = |key: &[u8]| !heirs.iter().any(|heir| heir.serves(key));

@@ -1,4 +1,5 @@
-//! Rows that no group has: of states that were replaced, given up or removed, when a crash came before they had gone.
+//! Finds rows that no group owns. They remain if the node crashes before it has deleted a replaced,
+//! discarded or removed state.
 
 use rocksdb::DB;
 use rustc_hash::FxHashSet;
@@ -7,8 +8,9 @@ use super::StoreError;
 use super::keys::{Rows, SPACE_BYTES, keyed_rows, session_rows, space_end};
 use super::state::State;
 
-/// Spaces with rows that nobody has; with the range in which they stand, where others have rows in the same space. Costs a look
-/// for each range that a group has, and no walk through its rows.
+/// Returns the keyspaces that contain orphaned rows. Each comes with the orphaned range, or with
+/// `None` if no group uses the keyspace. Costs one seek per owned range, and does not scan the
+/// rows.
 pub(super) fn unowned(
     db: &DB,
     groups: &[(u32, State)],
@@ -28,7 +30,7 @@ pub(super) fn unowned(
     rows.seek(space_end(0));
     while let Some(key) = rows.key() {
         let Some((&space, _)) = key.split_first_chunk::<SPACE_BYTES>() else {
-            return Err(StoreError::damaged("a key without a space"));
+            return Err(StoreError::damaged("a row key is too short to hold a keyspace id"));
         };
         let number = u32::from_be_bytes(space);
         let next = owned.partition_point(|(from, _)| &from[..] <= key);

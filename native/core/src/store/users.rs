@@ -1,7 +1,9 @@
-//! The row with the users of the cluster. What it says is a matter of `ts/kv`: here it is bytes with a revision.
+//! The row that holds the cluster's users. `ts/kv` defines its contents; the store treats it as
+//! bytes with a revision.
 //!
-//! Unlike the other rows of the cluster it stands in the group's home, beside the sessions. So it can be there before the first split,
-//! stays with the group at every split, and is in no range of keys and no history.
+//! Unlike the other system keys, this row is in the group's session keyspace. It can therefore
+//! exist before the first split, stays with the parent in every split, and appears in no key range
+//! and no change log.
 
 use super::StoreError;
 use super::burst::Burst;
@@ -12,7 +14,8 @@ use super::view::ReadView;
 use crate::command::Command;
 
 impl Burst<'_> {
-    /// Replaces the row, if it has the revision that the command names. The number says whether it had.
+    /// Replaces the row if its revision equals `command.number`. The result is 1 if the row was
+    /// replaced, and 0 otherwise.
     pub(super) fn replace_users(
         &mut self,
         command: &Command<'_>,
@@ -34,7 +37,7 @@ impl Burst<'_> {
     }
 }
 
-/// A page with the row, or an empty one.
+/// Returns a scan page that holds the users row, or an empty page if there is none.
 pub(super) fn users_page(view: &ReadView, keys_only: bool) -> Result<PageWriter, StoreError> {
     let mut page = PageWriter::default();
     if let Some(row) = view.get(&session_prefix(view.place().home.number()), USERS)? {

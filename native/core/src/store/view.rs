@@ -1,4 +1,4 @@
-//! One state of one group, held for those who read.
+//! Read snapshots: a RocksDB snapshot together with the group state that it contains.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::place::Place;
 use super::{Applied, Store, StoreError};
 use crate::command::ReadRequest;
 
-/// One state of one group, unchanged as long as it is held. Clones share it, also across threads.
+/// An immutable view of one group's state. Clones share the snapshot, and may be sent to other
+/// threads.
 #[derive(Clone)]
 pub struct ReadView(Arc<ViewState>);
 
@@ -19,11 +20,11 @@ struct ViewState {
     group: u32,
     place: Arc<Place>,
     applied: Applied,
-    /// The snapshot's sequence number.
     number: u64,
 }
 
-/// A snapshot together with the database it is of. Fields are dropped in this order.
+/// A RocksDB snapshot that keeps its database alive. The field order matters, because fields are
+/// dropped in this order.
 pub(super) struct PinnedSnapshot {
     memory: ReadOptions,
     all: ReadOptions,
@@ -41,12 +42,13 @@ impl ReadView {
     pub(super) fn pin(database: &Arc<Database>) -> PinnedSnapshot {
         let database = Arc::clone(database);
         let snapshot = database.db.snapshot();
-        // SAFETY: the snapshot borrows `database.db` for longer than the compiler can see.
-        // Claim:   the reference within `snapshot` is valid until `snapshot` is dropped.
-        // Why:     it points into the allocation of the `Arc`, which moving the `Arc` does not move, and which lives at
-        //          least as long as the clone in `database`, the field that is dropped last.
-        // Rests:   the order of the fields of `PinnedSnapshot`; `snapshot` is private and never handed out as 'static.
-        // Checked: `tests/store/reads.rs`, a view that outlives its store.
+        // SAFETY: this extends the lifetime of the snapshot's borrow of `database.db` to 'static.
+        // Claim:   the reference inside `snapshot` is valid until `snapshot` is dropped.
+        // Why:     it points into the `Arc`'s allocation, which does not move. The clone in the
+        //          `database` field keeps that allocation alive, and is dropped last.
+        // Assumes: the field order of `OwnedSnapshot`. `snapshot` is private, and is never exposed
+        //          with the 'static lifetime.
+        // Tested:  `tests/store/reads.rs`, a read snapshot that outlives its store.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
         let (memory, all) = snapshot_options(&snapshot);
         PinnedSnapshot {
@@ -72,12 +74,13 @@ impl ReadView {
         }))
     }
 
-    /// Every command up to it is contained, and none beyond.
+    /// Returns the revision of the snapshot. It contains all commands up to this revision, and no
+    /// later ones.
     pub fn revision(&self) -> u64 {
         self.0.applied.revision
     }
 
-    /// The last record that is contained.
+    /// Returns the position of the last record that the snapshot contains.
     pub(super) fn applied(&self) -> Applied {
         self.0.applied
     }
@@ -86,12 +89,12 @@ impl ReadView {
         self.0.group
     }
 
-    /// Where the group's rows stand, and which they are.
     pub(super) fn place(&self) -> &Place {
         &self.0.place
     }
 
-    /// `NotHere`: another group has some of these keys, or rows of this kind. `Lent`: for a moment.
+    /// Fails with `WrongShard` if the group does not serve the requested keys, and with `KeyLocked`
+    /// if a transaction lock blocks one of them.
     pub(super) fn check(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let loans = &self.place().loans;
         let may_change = |key| loans.may_change(key, request.needs);
@@ -102,17 +105,17 @@ impl ReadView {
         }
     }
 
-    /// The snapshot's sequence number.
+    /// Returns RocksDB's sequence number of the snapshot.
     pub(super) fn number(&self) -> u64 {
         self.0.number
     }
 
-    /// To look into memory alone.
+    /// Returns options for reads that must not access the disk.
     pub(super) fn in_memory(&self) -> &ReadOptions {
         &self.0.snapshot.memory
     }
 
-    /// To look at the disk, too.
+    /// Returns options for reads that may access the disk.
     pub(super) fn anywhere(&self) -> &ReadOptions {
         &self.0.snapshot.all
     }
@@ -126,7 +129,7 @@ impl ReadView {
             .get(&[&prefix[..], key].concat(), self.anywhere())
     }
 
-    /// An iterator that stands nowhere yet.
+    /// Returns an iterator over a range of rows. The caller must seek it first.
     pub(super) fn rows(&self, (from, end): Rows) -> DBRawIterator<'_> {
         let mut options = ReadOptions::default();
         options.set_snapshot(self.snapshot());
@@ -145,11 +148,11 @@ impl ReadView {
 }
 
 impl Store {
-    /// One snapshot of the present, with the revision that it contains. For the reads of one turn: keep it while any of
-    /// them is under way, also on another thread, then drop it.
+    /// Takes a snapshot of the group's applied state. The reads of one turn share it: keep it while
+    /// any of them is running, on any thread, and then drop it. If the group's state is replaced
+    /// later, the snapshot still sees the old state.
     ///
-    /// One that was made before the group's state was replaced goes on to see the old one. None: the group has no state here, which is
-    /// not to be taken for an empty one.
+    /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
     pub fn view(&self, group: u32) -> Option<ReadView> {
         let published = self.published.lock();
         let snapshot = ReadView::pin(&self.database);

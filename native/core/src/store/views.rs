@@ -1,4 +1,5 @@
-//! Pinned views: snapshots that a scan keeps from page to page. Bounded in number and in life.
+//! The read snapshots that scans keep pinned between pages. Their number and their idle time are
+//! limited.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -8,15 +9,16 @@ use super::StoreError;
 use super::options::StoreLimits;
 use super::view::ReadView;
 
-/// Of an id: JavaScript holds them exactly. 0 and 1 mean something else.
+/// Ids fit exactly into a JavaScript number. The values 0 and 1 are reserved in
+/// `ScanRequest.snapshot`.
 const ID_BITS: u32 = 53;
 const ID_FIRST: u64 = 2;
 
 pub(super) struct Views {
     pinned: FxHashMap<u64, Pinned>,
-    /// Nobody else may know it: whoever can guess an id can read and close the view of another client.
+    /// Must stay secret: a client that could guess an id could read or close another client's
+    /// snapshot.
     seed: u64,
-    /// Views that were ever pinned.
     count: u64,
     limits: StoreLimits,
 }
@@ -40,8 +42,8 @@ impl Views {
         self.pinned.len()
     }
 
-    /// Keeps a view, and returns its id. `TooManyViews` when all places are taken by views in use: a newcomer waits
-    /// rather than breaking the scans that are under way.
+    /// Pins a snapshot and returns its id. At the limit, fails with `TooManySnapshots` rather than
+    /// evicting the snapshot of a running scan.
     pub(super) fn pin(&mut self, view: ReadView, now_ms: u64) -> Result<u64, StoreError> {
         self.expire(now_ms);
         if self.pinned.len() >= self.limits.views_max {
@@ -58,7 +60,8 @@ impl Views {
         Ok(id)
     }
 
-    /// Says nothing of other ids: SipHash of the seed and a counter.
+    /// Returns an unused id that reveals nothing about other ids: a SipHash of the seed and a
+    /// counter.
     fn draw_id(&mut self) -> u64 {
         loop {
             self.count += 1;
@@ -72,7 +75,7 @@ impl Views {
         }
     }
 
-    /// The view with this id, used now.
+    /// Returns the snapshot with this id, and resets its idle time.
     pub(super) fn get(&mut self, id: u64, group: u32, now_ms: u64) -> Result<ReadView, StoreError> {
         self.expire(now_ms);
         match self.pinned.get_mut(&id) {
@@ -88,7 +91,7 @@ impl Views {
         self.pinned.remove(&id);
     }
 
-    /// Releases the views that nobody has used for too long.
+    /// Releases the snapshots that have been idle for too long.
     pub(super) fn expire(&mut self, now_ms: u64) {
         let idle_ms = self.limits.view_idle_ms;
         self.pinned

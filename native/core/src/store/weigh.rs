@@ -1,18 +1,21 @@
-//! How much a group really holds, a stretch of keys at a time. RocksDB's estimate also counts what is deleted, replaced or expired.
+//! Measures the live data of a group incrementally, for split checks. RocksDB's own estimate also
+//! counts deleted, overwritten and expired rows.
 
 use rocksdb::ReadOptions;
 
 use super::keys::{PREFIX_BYTES, Stored, range_rows};
 use super::{Store, StoreError};
 
-/// Of one stretch: some milliseconds of a read thread.
+/// The limits of one call, which takes a few milliseconds on a read thread.
 const ROWS_MAX: usize = 16 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Store {
-    /// Passes the group's keys from `first` on, until they and their values have `bytes`. May read from the disk.
+    /// Scans the group's keys from `first` until it has seen `target_bytes` of live keys and
+    /// values, or reaches a limit. May read from disk.
     ///
-    /// Appends the bytes of those that have not expired, u32 little-endian, and the last key; nothing if there is no key.
+    /// Appends the number of live bytes, as a little-endian u32, and then the last key scanned.
+    /// Appends nothing if there are no keys.
     pub fn weigh(
         &self,
         group: u32,

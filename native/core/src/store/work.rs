@@ -1,33 +1,38 @@
-//! What the commands of one record may cost, whatever their size.
+//! The cost budget: a deterministic limit on the work that one record may cause.
 //!
-//! Some do far more than they carry: an append of one byte copies a whole value, a condition looks at one, thirty bytes delete a
-//! hundred thousand keys. So what they find is counted, in bytes, and a record whose commands have found too much refuses
-//! further ones of these kinds. Plain puts and deletes cost what they carry, and are never refused.
+//! A small command can be expensive. Appending one byte copies a whole value, a condition reads a
+//! value, and a deleteRange of thirty bytes can delete 100,000 keys. Such commands are charged for
+//! the bytes that they access, and are rejected once their record has used up its budget. Plain
+//! puts and deletes cost only their own size, and are never rejected.
 //!
-//! SAFETY: all replicas refuse the same.
-//! Claim:   whether a command is refused follows from the log and the state before it.
-//! Why:     counted are lengths of values and keys of that state, and not where they were found or how long that took. What
-//!          the record itself has written costs nothing to look at; it is known by its place, wherever bursts begin. Nothing
-//!          is looked at for the sake of results alone, as only some replicas make them.
-//! Rests:   nothing spent is given back, not even when a transaction is undone.
-//! Checked: `tests/store/limits.rs`, the_bound_of_a_record_does_not_depend_on_bursts; `tests/store/model.rs`.
+//! SAFETY: all replicas reject the same commands.
+//! Claim:   whether a command is rejected depends only on the log and the preceding state.
+//! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
+//!          value that the same record wrote is free, and such writes are identified by their
+//!          overlay position, regardless of apply batch boundaries. Nothing is read just to produce
+//!          results, because only some replicas produce them.
+//! Assumes: charges are never refunded, not even when a transaction is rolled back.
+//! Tested:  `tests/store/limits.rs`, the_bound_of_a_record_does_not_depend_on_bursts;
+//!          `tests/store/model.rs`.
 
 use super::StoreError;
 use super::rows::{OVER_LIMIT, Outcome, TOO_MUCH_WORK};
 
-/// Bytes that the commands of a record find: whoever begins beyond is refused with `TOO_MUCH_WORK`, and may come again.
-/// As much may be found by one command alone: more is refused with `OVER_LIMIT`. Some 30 ms together.
+/// The budget of one record, and also of one command. A command that starts after its record has
+/// used the budget is rejected with `RETRY_LATER`. A command that exceeds the budget by itself is
+/// rejected with `OVER_LIMIT`. Together, the two budgets allow about 30 ms of work.
 const FOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// What a key costs that a range deletes, besides its own bytes.
+/// The fixed cost of each key that a range scan finds, in addition to its length.
 const KEY_BYTES: usize = 256;
-/// Ranges of one record. Each may have to pass many keys that are deleted and not yet forgotten by RocksDB, which differ from
-/// replica to replica, so they cannot be counted.
+/// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
+/// cannot be charged because they differ between replicas.
 const RANGES_MAX: usize = 64;
-/// What a call may find on a thread that others wait for. The apply thread does the rest.
+/// The budget of an inline call (`no_slowdown`). More expensive work is left to the apply thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The same with Redis requests: the steps of a script take longer than copying as many bytes.
+/// The inline budget for Redis requests. It is lower because script steps take longer than copying
+/// the equivalent bytes.
 const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
-/// What a call may find before it ends, at the end of a record.
+/// A `Store::execute` call ends at the next record boundary once it has cost this much.
 const CALL_BYTES_MAX: usize = 4 * FOUND_BYTES_MAX;
 
 #[derive(Default)]
@@ -50,7 +55,8 @@ impl Work {
         self.is_late = self.of_record >= FOUND_BYTES_MAX;
     }
 
-    /// To be asked before each look at the state; Some: the command is refused.
+    /// Returns the rejection for the current command, if a budget is exhausted. Call this before
+    /// each read of the state.
     #[inline]
     pub(super) fn refusal(&self) -> Option<Outcome> {
         if self.is_late {
@@ -59,7 +65,7 @@ impl Work {
         (self.of_command > FOUND_BYTES_MAX).then_some(Outcome::refused(OVER_LIMIT))
     }
 
-    /// The same, before a range is walked.
+    /// Counts one range scan, and returns a rejection if the scan must not run.
     pub(super) fn refusal_of_range(&mut self) -> Option<Outcome> {
         self.ranges += 1;
         let too_many = self.ranges > RANGES_MAX;
@@ -67,7 +73,7 @@ impl Work {
             .or(too_many.then_some(Outcome::refused(TOO_MUCH_WORK)))
     }
 
-    /// The command has found a value, or makes one, of so many bytes.
+    /// Charges for reading or creating a value of `bytes`.
     #[inline]
     pub(super) fn found(&mut self, bytes: usize) {
         self.of_command += bytes;
@@ -75,19 +81,21 @@ impl Work {
         self.of_call += bytes;
     }
 
-    /// A range has found this key. False: it has found more than one command may.
+    /// Charges for a key that a range scan found. Returns false if the command has exceeded its
+    /// budget.
     pub(super) fn found_key(&mut self, key: &[u8]) -> bool {
         self.found(key.len() + KEY_BYTES);
         self.of_command <= FOUND_BYTES_MAX
     }
 
-    /// A range has passed a key that its own record had deleted. That counts for the record alone: the range asks for no such key.
+    /// Charges for skipping a key that the same record deleted. The command's own budget is not
+    /// charged, because the command does not receive the key.
     pub(super) fn passed_key(&mut self, key: &[u8]) {
         self.of_record += key.len() + KEY_BYTES;
         self.of_call += key.len() + KEY_BYTES;
     }
 
-    /// `Busy` when a thread that others wait for has done enough.
+    /// Fails with `Busy` if the call has exceeded the inline budget.
     pub(super) fn check_inline(&self) -> Result<(), StoreError> {
         self.check_below(INLINE_BYTES_MAX)
     }
@@ -103,7 +111,7 @@ impl Work {
         Ok(())
     }
 
-    /// The call should end with this record.
+    /// Returns true if the call should end after the current record.
     pub(super) fn is_enough(&self) -> bool {
         self.of_call >= CALL_BYTES_MAX
     }

@@ -1,4 +1,5 @@
-//! From evaluated records to RocksDB: the open bursts of groups are closed, and written as one batch.
+//! The second step of apply: closes the open apply batches of several groups, and writes them to
+//! RocksDB as one write batch.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,13 +15,14 @@ use super::representation::Representation;
 use super::split::{Off, Parted, put_birth, put_state};
 use super::{Applied, Store, StoreError};
 
-/// What the one that writes owns.
+/// The state that the `Store::writer` lock protects.
 #[derive(Default)]
 pub(super) struct Writing {
     batch: Representation,
-    /// Whose bursts `batch` holds: closed, and not written yet. Each group once.
+    /// The closed, unwritten apply batches whose writes are in `batch`. There is at most one per
+    /// group.
     pub(super) closed: Vec<Closed>,
-    /// Empty; its memory is used again.
+    /// An empty overlay, kept so that its memory is reused.
     spare: Overlay,
 }
 
@@ -28,9 +30,9 @@ pub(super) struct Closed {
     pub(super) group: u32,
     pub(super) applied: Applied,
     pub(super) place: Arc<Place>,
-    /// What the group parts with.
+    /// Set if the apply batch ends with a split.
     pub(super) off: Option<Off>,
-    /// With which the group begins that is made of that.
+    /// The initial change log of the split child, if there is one.
     history: History,
     timers: Overlay,
 }
@@ -42,16 +44,18 @@ impl Closed {
 }
 
 impl Store {
-    /// `write_all` for one group; tells how far it is applied then.
+    /// Calls `write_all` for one group, and returns its new applied position.
     pub fn write(&self, group: u32, no_slowdown: bool) -> Result<Applied, StoreError> {
         self.write_all(&[group], no_slowdown)?;
         Ok(self.applied(group))
     }
 
-    /// Writes all that has been evaluated in these groups before the call, in one batch. Calls wait for each other.
+    /// Writes everything that these groups executed before the call, in one write batch. Concurrent
+    /// calls are serialized.
     ///
-    /// On an error, `Busy` (only with `no_slowdown`) or one of the disk, the bursts stay closed, and the next call tries
-    /// again, for whichever groups: they are a matter of record by then, their results may be out.
+    /// A write can fail with a disk error, or with `Busy` if `no_slowdown` is set. The apply
+    /// batches then stay closed, and the next call for any group retries them. They cannot be
+    /// discarded, because their results may already have been sent.
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         let writing = &mut *self.writing.lock();
         self.write_closed(writing, no_slowdown)?;
@@ -62,7 +66,8 @@ impl Store {
         self.write_closed(writing, no_slowdown)
     }
 
-    /// Closes the group's open burst, if there is anything in it, and adds it to the batch. From here on, records are evaluated into the next one.
+    /// Closes the group's open apply batch, unless it is empty, and adds its writes to the write
+    /// batch. Later records go into a new apply batch.
     fn close(&self, group: u32, writing: &mut Writing) {
         let (before, mut closed, overlay) = {
             let Some(slot) = self.fronts.find(group) else {
@@ -137,15 +142,20 @@ impl Store {
         Ok(())
     }
 
-    /// Writes the batch.
+    /// Writes the write batch to RocksDB.
     ///
-    /// SAFETY: a view's revision is exactly what its snapshot contains, while another thread writes.
-    /// Claim:   `view` never names a revision whose commands the snapshot lacks, or lacks one that it contains.
-    /// Why:     every write goes through here, and each of its records takes one sequence number of RocksDB. So the
-    ///          number from which on the write is visible is known before it begins, and a snapshot that is taken under
-    ///          the lock of `published` either has that number or is from before. What is pending stays until it is published.
-    /// Rests:   RocksDB makes a batch visible as a whole; one writer at a time, by the lock of `writing`.
-    /// Checked: the assertion; `tests/store/concurrent.rs`, views during writes.
+    /// SAFETY: a read snapshot's revision matches its contents exactly, even during a concurrent
+    /// write.
+    /// Claim:   a snapshot from `read_snapshot` contains all commands up to its revision, and no
+    ///          others.
+    /// Why:     every apply batch is written here, and each write in it consumes one RocksDB
+    ///          sequence number. The sequence number at which the batch becomes visible is
+    ///          therefore known in advance. A snapshot taken under the `published` lock either has
+    ///          reached that number or precedes the whole batch. The `PendingWrite` remains until
+    ///          the batch is published.
+    /// Assumes: RocksDB makes a batch visible atomically. The `writer` lock allows one writer at a
+    ///          time.
+    /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
     fn write_batch(
         &self,
         closed: &[Closed],
@@ -166,7 +176,7 @@ impl Store {
         assert_eq!(
             self.database.db.latest_sequence_number(),
             visible_from,
-            "somebody else writes into the store"
+            "RocksDB was written to without holding the writer lock"
         );
         self.deletions
             .fetch_add(batch.deletions(), Ordering::Relaxed);
@@ -175,7 +185,8 @@ impl Store {
         Ok(())
     }
 
-    /// Everybody sees what was written, all of it at once; and the groups that it has made.
+    /// Makes the written apply batches, and any split children that they created, visible to
+    /// readers atomically.
     fn publish(&self, mut closed: Vec<Closed>) {
         for closed in &mut closed {
             let slot = self.fronts.find(closed.group);
@@ -199,12 +210,13 @@ impl Store {
         }
     }
 
-    /// Whether `take_births` has any.
+    /// Returns true if `take_split_children` would return a group.
     pub fn has_births(&self) -> bool {
         !self.published.lock().births.is_empty()
     }
 
-    /// Groups that splits have made since the last call. Those that an opened store had are not among them.
+    /// Returns the groups that splits have created since the last call. Groups that existed when
+    /// the store was opened are not included.
     pub fn take_births(&self) -> Vec<super::Birth> {
         std::mem::take(&mut self.published.lock().births)
     }

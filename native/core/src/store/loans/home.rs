@@ -1,4 +1,4 @@
-//! The home's side: keys of others come, are let go, and are forgotten.
+//! The coordinator's steps of a cross-shard transaction: import, decide and forget.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use crate::command::Command;
 use crate::store::burst::Burst;
 
 impl Burst<'_> {
-    /// Only in the term of the leader that has asked for the loan, and behind all revisions that its keys have had.
+    /// Imports a participant's read set. Succeeds only in the term of the leader that requested the
+    /// lock, and only at a revision above all revisions of the locked keys.
     pub(super) fn borrow(&mut self, command: &Command<'_>, revision: u64) -> Answer {
         let Parcel {
             name,
@@ -30,7 +31,8 @@ impl Burst<'_> {
         Some(Default::default())
     }
 
-    /// Its keys are not used any more. Answers one parcel of their changes, with its highest revision. A loan that is not known has none.
+    /// Ends the use of the imported keys. Returns the requested chunk of the write set, and the
+    /// highest revision in it. An unknown lock has an empty write set.
     pub(super) fn release(&mut self, command: &Command<'_>) -> Answer {
         let (name, number) = (Name(command.value.try_into().ok()?), command.number as u64);
         let in_use = self
@@ -68,6 +70,7 @@ impl Burst<'_> {
         ))
     }
 
+    /// Deletes the coordinator's record of a lock, after all its keys are resolved.
     pub(super) fn forget(&mut self, command: &Command<'_>) -> Answer {
         let name = Name(command.value.try_into().ok()?);
         Arc::make_mut(&mut self.open.loans).borrowed.remove(&name);

@@ -1,11 +1,14 @@
-//! What a group has lent and borrowed: in memory, and as rows beside its sessions.
+//! The transaction locks of a group: those that it prepared as a participant, and those that it
+//! imported as a coordinator. They are held in memory, and stored in the group's session keyspace.
 //!
-//! It is copied when it is changed, loan by loan. So undoing is keeping the old one, each view has its own, and a loan that begins and
-//! ends within one burst never reaches RocksDB.
+//! The table and each lock in it are copy-on-write. Undo therefore just restores the old table,
+//! every read snapshot has its own version, and a lock that begins and ends within one apply batch
+//! is never written to RocksDB.
 //!
 //! ```text
-//! key     | `l` or `b` | name | piece u32 BE |
-//! value   piece 0: | time u64 | stage u64 | items, keys ascending |      others: | changes |
+//! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
+//! chunk 0         | participant time u64 | stage u64 | items in key order |
+//! later chunks    | items of the write set |
 //! ```
 
 use std::collections::BTreeMap;
@@ -23,23 +26,26 @@ use crate::store::{Scope, Store, StoreError};
 
 pub(in crate::store) const BORROWED: u8 = b'b';
 pub(in crate::store) const LENT: u8 = b'l';
-/// Of each kind in one group: a key is looked for in each of them.
+/// The limit for prepared locks in one group, and also for imported locks. A key lookup searches
+/// every lock.
 pub(super) const LOANS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct Loan {
-    /// The owner's log time at the lend. For these keys it stands still.
+    /// The participant's log time at prepare. The TTLs of the locked keys are frozen at this time.
     pub(super) time: u64,
-    /// Lent: the parcels that have come back. Borrowed: the term in which it can be used; 0 once it is released.
+    /// For a prepared lock, the number of write set chunks resolved so far. For an imported lock,
+    /// the term in which it may be used, or zero once it is decided.
     pub(super) stage: u64,
-    /// Its keys as they were lent; then their changes, in order, a parcel's worth in each.
+    /// The first chunk holds the locked keys. The others hold the write set in order, one
+    /// `TxnPayload` each.
     pieces: Vec<Arc<Vec<u8>>>,
-    /// Piece and offset of the last item of each key, ascending. Never empty.
+    /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest: Vec<(usize, usize)>,
 }
 
 impl Loan {
-    /// None: without keys, or they do not ascend.
+    /// Returns `None` if `keys` is empty or not in strictly ascending order.
     pub(super) fn new(time: u64, stage: u64, keys: Vec<u8>) -> Option<Loan> {
         let latest: Vec<_> = offsets(&keys).map(|(at, _)| (0, at)).collect();
         let ascend = items(&keys).is_sorted_by(|a, b| a.key < b.key);
@@ -51,7 +57,7 @@ impl Loan {
         })
     }
 
-    /// Of these keys, without their entries.
+    /// Creates a lock that holds only keys, without their values.
     pub(super) fn of_keys<'k>(stage: u64, keys: impl Iterator<Item = &'k [u8]>) -> Option<Loan> {
         let mut bytes = Vec::new();
         keys.for_each(|key| Item::unseen(key).push_to(&mut bytes));
@@ -59,7 +65,7 @@ impl Loan {
     }
 
     fn item(&self, &(piece, at): &(usize, usize)) -> Item<'_> {
-        Item::decode(&self.pieces[piece][at..]).expect("an item was found there")
+        Item::decode(&self.pieces[piece][at..]).expect("the offset points to a valid item")
     }
 
     fn place_of(&self, key: &[u8]) -> Result<usize, usize> {
@@ -76,7 +82,7 @@ impl Loan {
         self.latest[from..].iter().map(|at| self.item(at).key)
     }
 
-    /// The least key and the greatest.
+    /// Returns the lowest and the highest key.
     fn edges(&self) -> [&[u8]; 2] {
         [0, self.latest.len() - 1].map(|place| self.item(&self.latest[place]).key)
     }
@@ -100,10 +106,11 @@ impl Loan {
         item.push_to(Arc::make_mut(&mut self.pieces[piece]));
     }
 
-    /// All that is needed of it from then on: the changes, and where to bring them.
+    /// Returns the form that is kept after decide: the write set, and the key bounds by which it is
+    /// routed to the participants.
     pub(super) fn released(&self) -> Loan {
         let edges = self.edges().into_iter().take(self.latest.len());
-        let mut released = Loan::of_keys(0, edges).expect("it has keys");
+        let mut released = Loan::of_keys(0, edges).expect("a lock has at least one key");
         released.pieces.extend_from_slice(self.changes());
         released
     }
@@ -133,13 +140,14 @@ impl Loans {
         self.may_change(key, u64::MAX)
     }
 
-    /// Is it lent, so that it may come back with a revision up to this one? Or is a part of its changes back?
+    /// Returns true if `key` is locked, and either resolve may still write it at or below
+    /// `revision`, or its lock is partly resolved.
     pub(in crate::store) fn may_change(&self, key: &[u8], revision: u64) -> bool {
         self.lent_before(revision)
             .any(|loan| loan.place_of(key).is_ok())
     }
 
-    /// The same of any key in a range. An empty `end` is behind every key.
+    /// Like `blocks_key`, for any key in `[first, end)`. An empty `end` is unbounded.
     pub(in crate::store) fn may_change_in(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
         let mut least = self
             .lent_before(revision)
@@ -154,13 +162,14 @@ impl Loans {
             .map(|(_, loan)| loan)
     }
 
-    /// A key of another group that a record of this term may use.
+    /// Finds an imported key that a record of `term` may use.
     pub(super) fn guest(&self, key: &[u8], term: u64) -> Option<(Name, &Loan, Item<'_>)> {
         let mut usable = self.borrowed.iter().filter(|(_, loan)| loan.stage == term);
         usable.find_map(|(name, loan)| Some((*name, &**loan, loan.find(key)?)))
     }
 
-    /// What stays at a split, and what goes with the keys of `off`. What is borrowed stays.
+    /// Returns the locks of the parent and of the child after a split. Prepared locks follow their
+    /// keys, and imported locks stay with the parent.
     pub(in crate::store) fn split(&self, off: &Scope) -> (Loans, Loans) {
         let part = |goes: bool| -> Book {
             let parts = self.lent.iter().filter_map(|(name, loan)| {
@@ -185,7 +194,7 @@ impl Loans {
         [(BORROWED, &self.borrowed), (LENT, &self.lent)]
     }
 
-    /// Adds the writes that turn the rows of `before` into its own.
+    /// Adds the writes that turn the stored rows of `previous` into those of `self`.
     pub(in crate::store) fn write(&self, before: &Loans, home: u32, batch: &mut Representation) {
         let prefix = session_prefix(home);
         for ((tag, now), (_, before)) in self.books().into_iter().zip(before.books()) {
@@ -223,7 +232,7 @@ impl Loans {
             rows.seek_to_first();
             while let Some((key, value)) = rows.item() {
                 add_row(&mut book, &key[PREFIX_BYTES + 1..], value)
-                    .ok_or_else(|| StoreError::damaged("a loan of another form"))?;
+                    .ok_or_else(|| StoreError::damaged("a transaction lock row is malformed"))?;
                 rows.next();
             }
             rows.status()?;
@@ -249,7 +258,7 @@ fn add_row(book: &mut Book, key: &[u8], value: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// `key`: behind `l` or `b`.
+/// Validates a lock row. `key` is the part after the tag `l` or `b`.
 pub(in crate::store) fn is_loan_row(key: &[u8], value: &[u8]) -> bool {
     match key.get(size_of::<Name>()..) {
         Some([0, 0, 0, 0]) => add_row(&mut Book::new(), key, value).is_some(),
@@ -258,17 +267,18 @@ pub(in crate::store) fn is_loan_row(key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// What it takes to bring a loan to its end.
+/// The information needed to finish the transaction that holds a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenLoan {
     pub name: [u8; 16],
     pub home: u32,
-    /// Its least key and its greatest. An owner knows only those that it has.
+    /// The lowest and the highest locked key. On a participant, they cover only the keys in its own
+    /// range.
     pub edges: [Vec<u8>; 2],
 }
 
 impl Store {
-    /// What the group has lent and borrowed, as applied. No I/O.
+    /// Returns the group's prepared and imported locks in the applied state. Does no I/O.
     pub fn loans(&self, group: u32) -> Vec<OpenLoan> {
         let loans = self.ledger(group);
         let all = loans.lent.iter().chain(&loans.borrowed);
@@ -288,7 +298,9 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// In a store whose groups are about to become one: gives this group the changes that the others owe it, of the keys that it `keeps`, and drops its rows of loans.
+    /// Resolves a group's prepared locks directly, in a store whose shards are being merged.
+    /// Applies the coordinators' write sets to the keys for which `owns_key` is true, and deletes
+    /// the group's lock rows.
     pub(in crate::store) fn end_loans(
         &self,
         group: u32,

@@ -1,19 +1,25 @@
-//! Transactions over several groups. One group borrows the keys of the others, and evaluates the transaction as if they were its own.
+//! Cross-shard transactions, by two-phase commit in which the coordinator executes the transaction.
+//! The coordinator imports the participants' keys, and uses them as if they were its own.
 //!
 //! ```text
-//! owner    lend ──┐                                    ┌── return ──┐
-//! home            └── borrow ── wide batches ── release ┘            └── forget
+//! participant   prepare ─┐                                          ┌─ resolve ─┐
+//! coordinator            └─ import ── cross-shard batches ── decide ┘           └─ forget
 //! ```
-//! `owner` and `home` have these commands, `wide` the batches, `ledger` what a group remembers, `parcel` the bytes that travel.
-//! `ts/kv/loans` carries them from log to log.
+//! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches,
+//! `lock_table` holds a group's locks, and `payload` encodes read sets and write sets.
+//! `ts/kv/loans` proposes each step to the right group.
 //!
-//! SAFETY: a key is in one place.
-//! Claim:   at any moment at most one group reads or writes it, and that one has its last entry.
-//! Why:     from `lend` until the last `return` its owner refuses whatever names it. The home uses it from `borrow` until `release`,
-//!          and tells its changes only from then on. So a wide batch happens at its record, like any other one.
-//! Rests:   a loan that was released, be it before it had arrived, is not borrowed afterwards; and it is forgotten only when all its
-//!          keys are back (ts/kv/loans/attempt.ts, settle.ts).
-//! Checked: tests/store/loans.rs; test/scenarios/shards/transactions.test.ts
+//! SAFETY: only one group controls a key at a time.
+//! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
+//!          value.
+//! Why:     from prepare until the last resolve, the participant rejects every command on the key.
+//!          The coordinator uses the key from import until decide, and reveals the write set only
+//!          after that. A cross-shard batch therefore takes effect at its record, like any other
+//!          batch.
+//! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
+//!          forgotten only after all its keys are resolved (ts/kv/loans/attempt.ts,
+//!          ts/kv/loans/settle.ts).
+//! Tested:  tests/store/loans.rs; test/scenarios/shards/transactions.test.ts
 
 mod home;
 mod ledger;
@@ -29,11 +35,12 @@ use super::burst::Burst;
 use super::rows::{Outcome, TOO_MUCH_WORK};
 use crate::command::{Command, kind};
 
-/// A revision and bytes. None: nothing was done.
+/// The revision and bytes that a step returns, or `None` if the step was rejected and changed
+/// nothing.
 type Answer = Option<(u64, Vec<u8>)>;
 
 impl Burst<'_> {
-    /// One of the five steps.
+    /// Executes a prepare, import, decide, resolve or forget command.
     pub(super) fn loan(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
         if self.context.mode.no_slowdown {
             self.work.check_inline()?;

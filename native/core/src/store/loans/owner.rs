@@ -1,4 +1,4 @@
-//! The owner's side: keys go out, and come back with their changes.
+//! The participant's steps of a cross-shard transaction: prepare and resolve.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::store::burst::Burst;
 use crate::store::keys::NEVER;
 
 impl Burst<'_> {
-    /// Lends the first of the keys: as many as are here and fit into a parcel. None of them, if one is lent already.
+    /// Locks the longest prefix of the requested keys that is in this shard and fits into one
+    /// payload, and returns the read set. Locks nothing if one of these keys is already locked.
     pub(super) fn lend(
         &mut self,
         command: &Command<'_>,
@@ -53,12 +54,15 @@ impl Burst<'_> {
         )))
     }
 
-    /// Writes the changes to those keys of the loan that are here, and ends it with its last parcel. Answers where the next group begins.
+    /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
+    /// the last chunk. Returns the end of this shard's range, where the next shard begins.
     ///
-    /// SAFETY: anybody may bring a parcel, at any time and more than once.
-    /// Claim:   each change is written once, in order, and under a revision that this group has passed.
-    /// Why:     a parcel counts only if it is the next one of a loan that is still open. No later loan has the same name.
-    /// Checked: tests/store/loans.rs
+    /// SAFETY: any node may deliver a chunk, at any time and more than once.
+    /// Claim:   each write is applied once, in order, and with a revision that this group has
+    ///          already passed.
+    /// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
+    ///          its revisions are below the current one. Lock ids are never reused.
+    /// Tested:  tests/store/loans.rs
     pub(super) fn take_back(&mut self, command: &Command<'_>, revision: u64) -> Answer {
         let parcel = Parcel::decode(command.value)?;
         let done = Some((0, self.context.place.scope.end.clone()));

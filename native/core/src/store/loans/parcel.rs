@@ -1,21 +1,23 @@
-//! What travels between an owner and a home: entries on the way out, changes on the way back. Little-endian.
+//! The encoding of read sets (participant to coordinator) and write sets (coordinator to
+//! participant). Numbers are little-endian.
 //!
 //! ```text
-//! name     | owner u32 | home u32 | revision of the lend u64 |
-//! parcel   | name | number u64 | count u32 | items … |
-//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expires u64 | key | value |
+//! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
+//! payload  | lock id | number u64 | count u32 | items … |
+//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expiry time u64 | key | value |
 //! ```
-//! On the way out `number` is the owner's log time, and `count` that of the items, whose keys ascend. On the way back `number` counts
-//! the parcels before this one, and `count` those behind it. Times are always the owner's.
+//! In a read set, `number` is the participant's log time, `count` is the number of items, and the
+//! keys ascend. In a write set, `number` is the index of this chunk, and `count` is the number of
+//! chunks after it. Expiry times are always in the participant's log time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::keys::{NEVER, Stored, take_u64};
 
 const ITEM_HEAD_BYTES: usize = 24;
-/// Of the items of one parcel: the largest one fits.
+/// The limit for the items of one payload. The largest possible item just fits.
 pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEAD_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// No two loans have the same: a request that is repeated makes another one.
+/// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(pub(super) [u8; 16]);
 
@@ -30,7 +32,8 @@ impl Name {
         (u128::from_le_bytes(self.0) >> 32) as u32
     }
 
-    /// Above all that its keys have had before, and below all that they get.
+    /// Returns the revision of the prepare command. It is above all earlier revisions of the locked
+    /// keys, and below all that the transaction gives them.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -38,18 +41,18 @@ impl Name {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Nobody has asked what it holds.
+    /// The key is locked, but its value was not requested.
     Unseen,
     Absent,
     Present,
-    /// Present, and only its end has changed.
+    /// The key is present, and only its expiry time has changed.
     Touched,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Item<'p> {
     pub(super) state: State,
-    /// For the history.
+    /// The cause to record in the change log.
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
     pub(super) entry: Stored<'p>,
@@ -83,7 +86,8 @@ impl<'p> Item<'p> {
         }
     }
 
-    /// With as long to live from `to` on as it has from `from` on.
+    /// Converts the expiry time between two groups' clocks, so that the TTL remaining at `to`
+    /// equals the TTL that remained at `from`.
     pub(super) fn shifted(mut self, from: u64, to: u64) -> Item<'p> {
         if self.entry.expires != NEVER {
             self.entry.expires = self.entry.expires.saturating_sub(from).saturating_add(to);
@@ -105,7 +109,7 @@ impl<'p> Item<'p> {
         out.extend_from_slice(self.entry.bytes);
     }
 
-    /// The one with which `bytes` begin.
+    /// Decodes the item at the start of `bytes`.
     #[inline]
     pub(super) fn decode(bytes: &'p [u8]) -> Option<Item<'p>> {
         let (head, rest) = take_u64(bytes)?;
@@ -130,7 +134,7 @@ impl<'p> Item<'p> {
     }
 }
 
-/// Ends at one that is malformed.
+/// Iterates over encoded items, and stops at the first malformed one.
 pub(super) fn items(mut bytes: &[u8]) -> impl Iterator<Item = Item<'_>> {
     std::iter::from_fn(move || Item::decode(bytes).inspect(|item| bytes = &bytes[item.bytes()..]))
 }
@@ -171,7 +175,8 @@ impl<'p> Parcel<'p> {
     }
 }
 
-/// What a `lend` asks for: `| 1 = with its entry, u8 | key length u16 | key |`. Ends at a key that is malformed or does not ascend.
+/// Decodes the keys that a prepare command requests. Each is `| 1 if the value is wanted, u8 | key
+/// length u16 | key |`. Stops at the first key that is malformed or out of order.
 pub(super) fn wishes(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
     let mut before: &[u8] = &[];
     std::iter::from_fn(move || {

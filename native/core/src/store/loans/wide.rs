@@ -1,7 +1,9 @@
-//! Which batches loans hold up, and which they make possible.
+//! Executes cross-shard batches, and decides which batches are blocked by transaction locks.
 //!
-//! A wide command is evaluated by the same code as any other. The entries that it borrows are laid into the overlay before it. Afterwards
-//! the overlay is set back, and each of its writes goes where it belongs: into the overlay again, or to a loan.
+//! A cross-shard command runs through the same code as any other command. First its imported
+//! entries are staged in the overlay. After it has run, the overlay is rolled back, and each of its
+//! writes is routed: a write to a local key goes into the overlay again, and a write to an imported
+//! key goes into that lock's write set.
 
 use std::sync::Arc;
 
@@ -12,14 +14,17 @@ use crate::store::burst::Burst;
 use crate::store::rows::{OVER_LIMIT, Outcome, Rows, TOO_MUCH_WORK};
 use crate::store::{Scope, StoreError};
 
-/// Each append of a byte changes a whole value. Of a command that changes more than this, the last write of each key is kept.
+/// If a command's writes exceed this size, only the last write of each key is kept. Every append,
+/// even of one byte, counts as a write of the whole value.
 const CHANGES_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// No more is fetched at once (ts/kv/loans/attempt.ts). A command that has it all, and needs more, would try again in vain.
+/// The most bytes that a coordinator imports for one attempt (ts/kv/loans/attempt.ts). A command
+/// that needs more fails with `OVER_LIMIT`, because a retry could not succeed.
 const ENTRIES_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl Loans {
-    /// Does the batch name a key that is elsewhere at the moment: lent, or not borrowed?
+    /// Returns true if the batch uses a locked key, or is cross-shard and uses a remote key that is
+    /// not imported.
     pub(in crate::store) fn holds_up(
         &self,
         batch: &BatchView<'_>,
@@ -51,7 +56,8 @@ impl Loans {
         }
     }
 
-    /// Results that tell which commands have met a lent key: their sender can let the others go on.
+    /// Returns results that mark the commands which use a locked key, so that the client can resend
+    /// the others without waiting.
     pub(in crate::store) fn blame(&self, batch: &BatchView<'_>) -> Rows {
         let (mut rows, mut commands) = (Rows::default(), batch.commands());
         rows.begin_batch(true, false, batch.headers());
@@ -68,7 +74,7 @@ impl Loans {
 }
 
 impl Burst<'_> {
-    /// Takes the parts of `command` from `parts`.
+    /// Executes one cross-shard command, and consumes its sub-commands from `parts`.
     pub(in crate::store) fn wide(
         &mut self,
         command: &Command<'_>,
@@ -107,7 +113,8 @@ impl Burst<'_> {
         }
     }
 
-    /// May the command under way look at this key?
+    /// Returns true if the current command may use `key`: it is either local and unlocked, or
+    /// imported and staged.
     pub(in crate::store) fn reaches(&mut self, key: &[u8]) -> bool {
         match self.context.place.scope.serves(key) {
             true => !self.open.loans.is_lent(key),
@@ -119,7 +126,7 @@ impl Burst<'_> {
         }
     }
 
-    /// A log time of this group, as the owner of `key` counts it.
+    /// Converts a log time of this group to the log time of the group that serves `key`.
     pub(in crate::store) fn owners_time(&self, key: &[u8], time: u64) -> u64 {
         let guest = self.open.loans.guest(key, self.term);
         guest.map_or(time, |(_, loan, _)| {
@@ -127,7 +134,8 @@ impl Burst<'_> {
         })
     }
 
-    /// Lays the entry into the overlay, if it is borrowed and needed. Some: the command is refused.
+    /// Stages the key's imported entry in the overlay, if `part` needs to read it. Returns a
+    /// rejection if the command cannot run.
     fn lay_out(&mut self, part: &Command<'_>) -> Option<Outcome> {
         let is_blind =
             matches!(part.kind, kind::PUT | kind::DELETE) && part.flags & flag::PREVIOUS == 0;
@@ -137,7 +145,8 @@ impl Burst<'_> {
         let loans = self.open.loans.clone();
         let guest = loans.guest(part.key, self.term);
         let Some((_, loan, item)) = guest.filter(|(.., item)| item.state != State::Unseen) else {
-            return Some(Outcome::refused(TOO_MUCH_WORK)); // others have needed so many entries that it was lent without its own
+            // The key was locked without its value, because other commands filled the read set.
+            return Some(Outcome::refused(TOO_MUCH_WORK));
         };
         if let Some(refused) = self.work.refusal() {
             return Some(refused);
@@ -147,7 +156,7 @@ impl Burst<'_> {
         None
     }
 
-    /// The writes of the overlay from this position on, as items.
+    /// Encodes the overlay's writes from `first_write` on as items.
     fn changes_from(&mut self, from: usize) -> Vec<u8> {
         let overlay = &self.open.overlay;
         let mut changes: Vec<_> = overlay.writes()[from..]
@@ -186,7 +195,7 @@ impl Burst<'_> {
             .open
             .loans
             .guest(item.key, self.term)
-            .expect("the batch was not held up");
+            .expect("blocks_batch checked that the key is imported");
         let loan = Arc::make_mut(&mut self.open.loans).borrowed.get_mut(&name);
         let loan = Arc::make_mut(loan.expect("just found"));
         loan.change(item.shifted(self.time, loan.time));
