@@ -1,14 +1,14 @@
-//! The words of a command, read and checked.
+//! Parsing and validation of command arguments.
 
 use super::{Done, refuse};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::parse_number;
 
 pub(super) const SYNTAX: &str = "syntax error";
-/// Longer than the name of any command or option.
+/// Exceeds the length of every command name and option name.
 const NAME_BYTES_MAX: usize = 32;
 
-/// A name or an option, in small letters.
+/// Converts a command or option name to lower case, truncated to `NAME_BYTES_MAX`.
 pub(super) fn lower(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(NAME_BYTES_MAX)]).to_ascii_lowercase()
 }

@@ -1,4 +1,5 @@
-//! From the words of a command to what it does; and the commands about keys of any content.
+//! Dispatches commands by name, and implements the generic key commands such as DEL, RENAME and
+//! SCAN.
 
 use super::arguments::{SYNTAX, demand_entry, demand_size, integer, lower};
 use super::lifetimes::Unit;
@@ -15,7 +16,8 @@ pub(super) fn is_write(name: &str) -> bool {
 }
 
 impl Request<'_> {
-    /// A command that a client has sent. An error is the reason to undo the request.
+    /// Executes a command from a client. `Err` means that the whole request must be rolled back,
+    /// and holds the error message.
     pub(crate) fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
         let done = match (lower(name).as_str(), args) {
             ("eval", [source, count, rest @ ..]) => self.eval(source, count, rest, false),
@@ -31,7 +33,8 @@ impl Request<'_> {
         }
     }
 
-    /// For WATCH: it differs when the key was written or got another end.
+    /// Returns a token for WATCH, which changes whenever the key's value is written or its expiry
+    /// time changes.
     pub(crate) fn stamp(&mut self, key: &[u8]) -> Done<Vec<u8>> {
         let entry = self.keys.get(key)?;
         let end = |expires| self.keys.owners_time(key, expires);
@@ -41,7 +44,7 @@ impl Request<'_> {
         Ok(numbers.map(u64::to_le_bytes).concat())
     }
 
-    /// One that scripts may call, too.
+    /// Executes one of the commands that are available to both clients and scripts.
     pub(super) fn command(&mut self, name: &str, args: &[&[u8]]) -> Done {
         self.keys.spend(COMMAND_COST)?;
         match (name, args) {
@@ -117,7 +120,7 @@ impl Request<'_> {
                 demand_size("channel", channel.len(), KEY_BYTES_MAX)?;
                 demand_size("message", message.len(), VALUE_BYTES_MAX)?;
                 self.keys.publish(channel, message)?;
-                Ok(Reply::Integer(0)) // who listens is no part of the state
+                Ok(Reply::Integer(0)) // subscribers are not replicated state
             }
             ("ping", []) => Ok(Reply::status("PONG")),
             ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
@@ -130,7 +133,8 @@ impl Request<'_> {
                         .into(),
                 ))
             }
-            // What clients send themselves is checked before it comes here.
+            // Only scripts get here, because commands from clients are validated before they are
+            // proposed.
             _ if is_write(name) || READS.split(' ').any(|each| each == name) => {
                 refuse("Wrong number of args calling Redis command from script")
             }
@@ -210,7 +214,7 @@ impl Request<'_> {
         Ok(found)
     }
 
-    /// Everything in one page: COUNT is a hint.
+    /// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
     fn scan(&mut self, options: &[&[u8]]) -> Done {
         let (mut pattern, mut is_wanted) = (&b"*"[..], true);
         for option in options.chunks(2) {

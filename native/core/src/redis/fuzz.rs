@@ -1,4 +1,4 @@
-//! Fuzzers of the words of Redis commands, of patterns, JSON and scripts.
+//! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts.
 //!
 //! Reaches: json::decode
 
@@ -9,7 +9,7 @@ use super::{Done, Entry, Event, Keys, Reply, Request, TOO_COSTLY, glob};
 use crate::fuzz::{Decoder, Target, texts};
 
 pub(crate) const REDIS: Target = &[
-    // SETRANGE makes the largest value out of a few bytes.
+    // SETRANGE can create a value of the maximum size from a few bytes of input.
     Decoder::new("redis-command", || texts(COMMANDS), command).with_memory(2 << 20),
     Decoder::new(
         "glob",
@@ -37,7 +37,7 @@ pub(crate) const REDIS: Target = &[
         json,
     ),
 ];
-/// The sandbox keeps images of what it has compiled.
+/// Needs extra memory because the sandbox caches compiled scripts.
 pub(crate) const SCRIPT: Decoder =
     Decoder::new("script", || texts(SCRIPTS), script).with_memory(4 << 20);
 
@@ -90,7 +90,8 @@ fn command(bytes: &mut [u8]) -> bool {
     false
 }
 
-/// The second time it is compiled already, as on another replica. Nothing may differ.
+/// Runs a script twice and checks that the results are identical. The second run uses the compile
+/// cache, as another replica might.
 fn script(source: &mut [u8]) -> bool {
     let run = || {
         let mut keys = Few::new(64 * 1024);
@@ -142,10 +143,11 @@ fn resp(reply: &Reply) -> Vec<u8> {
     out
 }
 
-/// A value, and when it expires.
+/// A value and its expiry time.
 type Held = (Vec<u8>, Option<u64>);
 
-/// A text at `a` and a number that expires at `n`, with a small budget.
+/// A mock store with a small cost budget. Initially, key `a` holds a string and key `n` holds a
+/// number with a TTL.
 struct Few {
     written: BTreeMap<Vec<u8>, Option<Held>>,
     budget: usize,
@@ -204,13 +206,13 @@ impl Keys for Few {
     }
 
     fn delete(&mut self, key: &[u8], _: Event) -> Done<()> {
-        self.find(key).expect("a key that was found");
+        self.find(key).expect("the key must exist");
         self.written.insert(key.into(), None);
         Ok(())
     }
 
     fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
-        let (value, _) = self.find(key).expect("a key that was found");
+        let (value, _) = self.find(key).expect("the key must exist");
         self.put(key, &value, expires, event)
     }
 

@@ -1,12 +1,14 @@
-//! The patterns of KEYS: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/redis/glob.ts` has the same for what needs no log.
+//! Glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/redis/glob.ts`
+//! implements the same syntax for commands that do not go through the log.
 
-/// What all its matches begin with.
+/// Returns the literal prefix that all matches share.
 pub(super) fn prefix(pattern: &[u8]) -> &[u8] {
     let plain = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
     &pattern[..plain.count()]
 }
 
-/// In steps of at most the product of both lengths: only the last star is ever tried again.
+/// Returns true if `text` matches. Backtracks only to the last `*`, so it takes O(pattern length ×
+/// text length) steps.
 pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut star = None;
     while let [byte, behind @ ..] = text {
@@ -23,7 +25,8 @@ pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     pattern.iter().all(|&byte| byte == b'*')
 }
 
-/// The pattern behind its first item, if that takes the byte.
+/// Matches the pattern's first element against `byte`, and returns the remaining pattern on
+/// success.
 fn step(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,

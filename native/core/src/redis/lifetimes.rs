@@ -1,4 +1,5 @@
-//! When keys end. A point in Unix time becomes a duration by the clock of the node that took the request, and then log time.
+//! Commands that read or set a key's TTL. An absolute Unix time is first converted to a duration,
+//! using the clock of the node that received the request, and then to log time.
 
 use super::arguments::{SYNTAX, integer, lower};
 use super::{Done, Event, Reply, Request, refuse};
@@ -35,7 +36,8 @@ fn invalid<T>(name: &str) -> Done<T> {
 }
 
 impl Request<'_> {
-    /// In log time; now, for all that is past.
+    /// Converts a TTL or timestamp argument to an expiry time in log time. A time in the past
+    /// yields the current log time.
     fn end(&self, name: &str, unit: Unit, time: i64) -> Done<u64> {
         let from = if unit.is_absolute { 0 } else { self.arrived };
         match time

@@ -1,13 +1,15 @@
-//! What the data commands of Redis mean: alone, between MULTI and EXEC, and called by a script.
+//! Executes Redis data commands, whether they are sent alone, within MULTI/EXEC or from a script.
 //!
 //! ```text
-//! commands   names; arguments reads their words
-//! ├── strings, lifetimes, glob   what each one does
-//! └── script                     EVAL: what a script can call, and what it returns
-//!     └── lua                    the interpreter, the same on every replica
+//! commands                    dispatch by name; `arguments` parses the arguments
+//! ├── strings, expiry, glob   the commands' implementations
+//! └── script                  EVAL: the calls available to a script, and its result
+//!     └── lua                 the deterministic interpreter
 //! ```
-//! In:   the words of a command, and `Keys`. Out: a `Reply`.
-//! Not:  connections, RocksDB, clocks or chance. `store/redis.rs` brings the keys, `ts/redis` speaks to clients.
+//! A command accesses data through `KeyAccess` and produces a `Reply`. This module uses no
+//! connections, RocksDB, clocks or randomness. `store/redis.rs` implements `KeyAccess`, and
+//! `ts/redis` handles client connections.
+//!
 //! May import: `command`.
 
 mod arguments;
@@ -26,14 +28,15 @@ pub(crate) use reply::Reply;
 pub(crate) struct Entry {
     pub value: Vec<u8>,
     pub revision: u64,
-    /// Log time.
+    /// The expiry time, in log time.
     pub expires: Option<u64>,
 }
 
-/// Why a key has changed: `ChangeHeader.cause`. `ts/redis/keyspace-events.ts` has the names.
+/// The cause of a key's change, stored in `ChangeHeader.cause`. `ts/redis/keyspace-events.ts` maps
+/// it to an event name.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {
-    /// set, del or expire
+    /// A plain set, del or expire.
     Plain = 0,
     SetExpiring = 2,
     IncrBy,
@@ -47,9 +50,10 @@ pub(crate) enum Event {
 }
 
 pub(crate) enum Fault {
-    /// The answer to this command, which has changed nothing. A transaction goes on, and a script may.
+    /// This command failed and changed nothing. A transaction continues, and a script may catch the
+    /// error.
     Error(String),
-    /// The answer to the whole request, all of which is undone.
+    /// The whole request failed and must be rolled back.
     Abort(&'static str),
 }
 
@@ -63,30 +67,31 @@ fn refuse<T>(why: impl std::fmt::Display) -> Done<T> {
     Err(Fault::Error(format!("ERR {why}")))
 }
 
-/// The state, as one request sees it.
+/// A request's access to the stored keys.
 pub(crate) trait Keys {
-    /// Log time.
+    /// Returns the current log time.
     fn now(&self) -> u64;
-    /// A log time as the shard of `key` counts it: the same, wherever the request runs.
+    /// Converts a log time to the log time of the shard that owns `key`. The result does not depend
+    /// on which shard executes the request.
     fn owners_time(&self, _key: &[u8], time: u64) -> u64 {
         time
     }
     fn get(&mut self, key: &[u8]) -> Done<Option<Entry>>;
-    /// All keys that begin so, in order.
+    /// Returns all keys that start with `prefix`, in order.
     fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>>;
     fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
-    /// Of a key that was found.
+    /// Deletes a key, which must exist.
     fn delete(&mut self, key: &[u8], event: Event) -> Done<()>;
-    /// Of a key that was found.
+    /// Sets or clears the expiry time of a key, which must exist.
     fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()>;
-    /// Counts work that takes as long as copying so many bytes.
+    /// Charges `cost` to the request's budget. One unit corresponds to copying one byte.
     fn spend(&mut self, bytes: usize) -> Done<()>;
 }
 
-/// One request of a client.
+/// The context in which one client request executes.
 pub(crate) struct Request<'k> {
     pub keys: &'k mut dyn Keys,
-    /// Unix time in ms at the node that took it.
+    /// The Unix time at which a node received the request, by that node's clock.
     pub arrived: i64,
 }

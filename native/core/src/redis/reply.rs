@@ -1,4 +1,4 @@
-//! Answers, and their bytes in both versions of RESP.
+//! Redis replies and their RESP2 and RESP3 encodings.
 
 use std::io::Write;
 
@@ -11,7 +11,7 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
     Boolean(bool),
     Double(f64),
-    /// Keys and values in turn.
+    /// Alternating keys and values.
     Map(Vec<Reply>),
     Set(Vec<Reply>),
 }
@@ -65,7 +65,7 @@ impl Reply {
 }
 
 fn number(kind: char, number: i64, out: &mut Vec<u8>) {
-    write!(out, "{kind}{number}\r\n").expect("memory takes it");
+    write!(out, "{kind}{number}\r\n").expect("writing to a Vec cannot fail");
 }
 
 fn line(kind: u8, text: &[u8], out: &mut Vec<u8>) {

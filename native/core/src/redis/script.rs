@@ -1,13 +1,15 @@
-//! EVAL: what a script is given, the commands that it calls, and what becomes of its result.
+//! EVAL: passes arguments to a script, executes the commands that it calls, and converts its result
+//! to a reply.
 
 use super::arguments::{demand_size, integer, lower};
 use super::commands::is_write;
 use super::lua::{self, Host, VALUE_COST, Value};
 use super::{Done, Fault, Reply, Request, refuse};
 
-/// The source is in the log each time that it runs.
+/// Kept small because every execution writes the source to the log.
 const SOURCE_BYTES_MAX: usize = 64 * 1024;
-/// Of a first line like `#!lua flags=no-writes`. That one alone means something here.
+/// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
+/// effect.
 const FLAGS: [&str; 6] = [
     "",
     "no-writes",
@@ -44,13 +46,15 @@ impl Request<'_> {
         Ok(script.reply)
     }
 
-    /// SCRIPT LOAD. The node that was asked keeps the source.
+    /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The node that
+    /// received the command stores the source.
     pub(super) fn compile(&mut self, source: &[u8]) -> Done {
         lua::check(self.code_of(source)?.0, self)?;
         Ok(Reply::Bulk(lua::sha1(source).into()))
     }
 
-    /// What is to be compiled, and whether it promises not to write.
+    /// Validates the script's size and shebang line. Returns the code after the shebang, and
+    /// whether the `no-writes` flag is set.
     fn code_of<'s>(&mut self, source: &'s [u8]) -> Done<(&'s [u8], bool)> {
         demand_size("script", source.len(), SOURCE_BYTES_MAX)?;
         self.keys.spend(lua::cost_of_start(source))?;
@@ -77,7 +81,7 @@ impl Request<'_> {
     }
 }
 
-/// For what has no keys to work on.
+/// A host that provides only the library functions, which do not access keys.
 impl Host for Request<'_> {
     fn spend(&mut self, bytes: usize) -> Done<()> {
         self.keys.spend(bytes)
@@ -94,7 +98,7 @@ struct Script<'s, 'k> {
     /// KEYS and ARGV.
     input: [&'s [&'s [u8]]; 2],
     is_read_only: bool,
-    /// What `redis.setresp` has chosen.
+    /// True after `redis.setresp(3)`.
     resp3: bool,
     reply: Reply,
 }
@@ -211,7 +215,7 @@ impl Script<'_, '_> {
         values.map(|value| self.reply_of(value)).collect()
     }
 
-    /// A table may name one long string many times.
+    /// Copies a string and charges for it, because a table can refer to one long string many times.
     fn copy(&mut self, text: &[u8]) -> Done<Vec<u8>> {
         self.spend(VALUE_COST + text.len())?;
         Ok(text.to_vec())

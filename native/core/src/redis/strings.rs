@@ -1,10 +1,10 @@
-//! Strings and counters.
+//! Commands on strings and counters.
 
 use super::arguments::{SYNTAX, demand_entry, integer, lower};
 use super::lifetimes::Unit;
 use super::{Done, Event, Reply, Request, refuse};
 
-/// Of a sum of floats.
+/// The maximum number of decimal places in the result of INCRBYFLOAT.
 const DECIMALS_MAX: usize = 17;
 
 fn float(word: &[u8]) -> Done<f64> {
@@ -14,10 +14,11 @@ fn float(word: &[u8]) -> Done<f64> {
     }
 }
 
-/// One of some options that exclude each other: its name (empty: none was given) and its argument.
+/// The name and argument of the option chosen from a set of mutually exclusive ones. The name is
+/// empty if none was given.
 type Choice<'w> = (String, &'w [u8]);
 
-/// The options of SET: its condition, its lifetime, and GET.
+/// Parses the options of SET into three groups: the condition, the TTL and GET.
 fn set_options<'w>(words: &[&'w [u8]]) -> Done<[Choice<'w>; 3]> {
     let mut chosen = <[Choice<'w>; 3]>::default();
     let mut words = words.iter().copied();
@@ -47,7 +48,7 @@ impl Request<'_> {
         self.keys.get(key).map(Reply::value)
     }
 
-    /// Value and end; an absent key is empty.
+    /// Returns a key's value and expiry time. A missing key has an empty value.
     pub(super) fn text(&mut self, key: &[u8]) -> Done<(Vec<u8>, Option<u64>)> {
         self.text_or(key, b"")
     }
@@ -182,7 +183,8 @@ impl Request<'_> {
         }
     }
 
-    /// The sum has no more decimals than its parts, so 0.1 and 0.2 make 0.3, as with the longer floats of Redis.
+    /// Implements INCRBYFLOAT. The sum is rounded to the decimal places of its operands, so 0.1 +
+    /// 0.2 gives 0.3, as it does with Redis's `long double`.
     pub(super) fn add_float(&mut self, key: &[u8], by: &[u8]) -> Done {
         let (old, expires) = self.text_or(key, b"0")?;
         let (old, by) = (float(&old)?, float(by)?);
@@ -192,7 +194,7 @@ impl Request<'_> {
         let decimals = |number: f64| number.to_string().split('.').nth(1).map_or(0, str::len);
         let decimals = decimals(old).max(decimals(by)).min(DECIMALS_MAX);
         let rounded = float(format!("{:.decimals$}", old + by).as_bytes())?;
-        let sum = (rounded + 0.0).to_string(); // never -0
+        let sum = (rounded + 0.0).to_string(); // adding 0.0 turns -0 into 0
         self.put(key, sum.as_bytes(), expires, Event::IncrByFloat)?;
         Ok(Reply::Bulk(sum.into()))
     }

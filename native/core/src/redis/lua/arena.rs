@@ -1,11 +1,13 @@
-//! All the memory of an interpreter. Blocks are handed out in a row and never taken back: a script is short, and no garbage is collected.
+//! A bump allocator that holds all memory of a Lua interpreter. Blocks are never freed, because
+//! scripts are short and garbage collection is disabled.
 
 use std::ptr::{self, null_mut};
 
 const BYTES: usize = 64 * 1024 * 1024;
-/// So the lower 32 bits of each address are the same in every process.
+/// Makes the lower 32 bits of each address identical in every process.
 const ALIGN: usize = 1 << 32;
-/// More is given back to the system after a script.
+/// If a script uses more memory than this, the arena's pages are returned to the operating system
+/// afterward.
 const KEPT_BYTES: usize = 1024 * 1024;
 
 /// Invariant: all bytes from `usage.bytes` on are zero.
@@ -20,32 +22,33 @@ struct Usage {
     has_refused: bool,
 }
 
-/// An arena at one moment. Of use in the same arena alone.
+/// A copy of the arena's contents. It contains pointers, so it can only be restored into the same
+/// arena.
 #[derive(Default)]
 pub(super) struct Image {
     bytes: Vec<u8>,
     usage: Usage,
 }
 
-/// Zero pages, which cost nothing until they are written.
+/// Maps anonymous zero pages, which use no physical memory until they are written.
 ///
 /// # Safety
-/// `at` is null, or the range is the caller's and no longer in use.
+/// `address` must be null, or the start of a range that the caller owns and no longer uses.
 unsafe fn map(at: *mut u8, bytes: usize, protection: i32) -> *mut u8 {
     let fixed = if at.is_null() { 0 } else { libc::MAP_FIXED };
     let flags = libc::MAP_PRIVATE | libc::MAP_ANON | libc::MAP_NORESERVE | fixed;
-    // SAFETY: no file, and nothing is replaced but what the caller gives up.
+    // SAFETY: the mapping is anonymous, and replaces only a range that the caller has given up.
     let mapped = unsafe { libc::mmap(at.cast(), bytes, protection, flags, -1, 0) };
     assert!(
         mapped != libc::MAP_FAILED,
-        "no address space for scripts: raise ulimit -v"
+        "cannot reserve address space for Lua scripts. Raise the limit with `ulimit -v`"
     );
     mapped.cast()
 }
 
 impl Arena {
     pub(super) fn new() -> Arena {
-        // SAFETY: the three ranges are parts of the one that is reserved here.
+        // SAFETY: all three ranges are within the range that is reserved here.
         let base = unsafe {
             let reserved = map(null_mut(), ALIGN + BYTES, libc::PROT_NONE);
             let before = reserved.addr().next_multiple_of(ALIGN) - reserved.addr();
@@ -71,10 +74,10 @@ impl Arena {
         self.usage.has_refused
     }
 
-    /// As `lua_Alloc`.
+    /// Allocates, grows, shrinks or frees a block, with the semantics of `lua_Alloc`.
     ///
     /// # Safety
-    /// `block` is one of this arena with `old` bytes, or `old` is 0.
+    /// `block` must be a block of this arena with `old_size` bytes, or `old_size` must be 0.
     pub(super) unsafe fn resize(&mut self, block: *mut u8, old: usize, new: usize) -> *mut u8 {
         if new <= old {
             return if new == 0 { null_mut() } else { block };
@@ -85,7 +88,8 @@ impl Arena {
             return null_mut();
         }
         self.usage.bytes += new.next_multiple_of(8);
-        // SAFETY: the new block is within the arena, behind all others, and larger than the old one.
+        // SAFETY: the new block is within the arena, follows all other blocks, and is larger than
+        // the old one.
         unsafe {
             ptr::copy_nonoverlapping(block, self.base.add(at), old);
             self.base.add(at)
@@ -93,7 +97,7 @@ impl Arena {
     }
 
     pub(super) fn image(&self) -> Image {
-        // SAFETY: so much is mapped, and the interpreter does not run meanwhile.
+        // SAFETY: the used bytes are mapped, and the interpreter is not running.
         let bytes = unsafe { std::slice::from_raw_parts(self.base, self.usage.bytes) };
         Image {
             bytes: bytes.to_vec(),
@@ -101,22 +105,24 @@ impl Arena {
         }
     }
 
-    /// Gives back what a large script has used.
+    /// Returns the arena's pages to the operating system after a script that used much memory.
     ///
     /// # Safety
-    /// No block is used again before `restore`.
+    /// No block may be used again before `restore`.
     pub(super) unsafe fn trim(&mut self) {
         if self.usage.bytes > KEPT_BYTES {
-            // SAFETY: our own range.
+            // SAFETY: the arena owns this range.
             unsafe { map(self.base, BYTES, libc::PROT_READ | libc::PROT_WRITE) };
             self.usage = Usage::default();
         }
     }
 
+    /// Resets the arena to the contents of an image.
+    ///
     /// # Safety
-    /// The interpreter does not run, and nothing borrows from it.
+    /// The interpreter must not be running, and nothing may borrow from its memory.
     pub(super) unsafe fn restore(&mut self, Image { bytes, usage }: &Image) {
-        // SAFETY: both lengths are at most BYTES.
+        // SAFETY: both lengths are at most `ARENA_BYTES`.
         unsafe {
             ptr::copy_nonoverlapping(bytes.as_ptr(), self.base, bytes.len());
             self.base
@@ -129,7 +135,8 @@ impl Arena {
 
 impl Drop for Arena {
     fn drop(&mut self) {
-        // SAFETY: mapped by `new`; the interpreter goes with it.
+        // SAFETY: `new` mapped this range, and the interpreter is not used after its arena is
+        // dropped.
         unsafe { libc::munmap(self.base.cast(), BYTES) };
     }
 }

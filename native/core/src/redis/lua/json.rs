@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 
 use super::{Done, Host, Value, fail, items};
 
-/// Of one byte of JSON.
+/// The cost of encoding or decoding one byte of JSON.
 const BYTE_COST: usize = 16;
 
 pub(super) fn decode(host: &mut dyn Host, text: &[u8]) -> Done<Value<'static>> {
@@ -48,7 +48,8 @@ fn json_of(host: &mut dyn Host, value: &Value<'_>) -> Done<Json> {
     })
 }
 
-/// An array if it has keys, and all of them are places.
+/// Encodes a table as an array if it is not empty and all keys are positive integers, and as an
+/// object otherwise.
 fn table(host: &mut dyn Host, pairs: &[(Value<'_>, Value<'_>)]) -> Done<Json> {
     match pairs
         .iter()

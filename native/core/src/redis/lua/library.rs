@@ -1,4 +1,5 @@
-//! The functions of the prelude that are written in Rust, and need no keys.
+//! Library functions for scripts that are implemented in Rust and do not access keys. `prelude.lua`
+//! exposes them.
 
 use super::{Done, Host, VALUE_COST, Value, fail, json, patterns};
 
@@ -53,7 +54,8 @@ fn number(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-/// Those of the C library differ in their last bit from machine to machine.
+/// Evaluates a `math` function with the `libm` crate. Results of the C library differ in the last
+/// bit between platforms.
 fn math(name: &[u8], args: &[f64]) -> Option<f64> {
     let x = *args.first()?;
     Some(match name {

@@ -1,10 +1,13 @@
-// Stands in front of each C file of Lua (build.rs), and makes it count its own work.
+// Makes the Lua interpreter count its own work. build.rs includes this header before each of Lua's
+// C files.
 //
-// Counting instructions is not enough: one of them can walk a chain of colliding keys, copy thousands of arguments, or print a
-// hundred numbers. But whatever takes long is a loop, or a call of the C library. So each round of each loop counts, and these calls.
-// That follows from the source, not from the compiler. The unit is that of `Keys::spend`.
+// Counting VM instructions is not enough: a single one can follow a long hash chain, copy thousands
+// of arguments or format a hundred numbers. But all slow work happens in loops or in the C library.
+// So this header adds a cost to every loop iteration and to the library calls below. The total
+// depends only on the source code, not on the compiler. Costs use the same unit as
+// `KeyAccess::charge`.
 
-// First, so that their own loops stay as they are.
+// Include the system headers first, so that the macros below do not affect them.
 #include <ctype.h>
 #include <math.h>
 #include <setjmp.h>
@@ -13,14 +16,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { METER_ROUND = 4, METER_SLOW_CALL = 64, METER_DIGIT = 8, METER_OWED_MAX = 4096 };
+enum { METER_ITERATION = 4, METER_SLOW_CALL = 64, METER_DIGIT = 8, METER_PENDING_MAX = 4096 };
 
-extern __attribute__((visibility("hidden"))) _Thread_local size_t eraft_meter_owed;
-// Does not return if the script is to end.
+extern __attribute__((visibility("hidden"))) _Thread_local size_t eraft_meter_pending;
+// Charges the pending cost to the script's budget. Does not return if the script must be aborted.
 void eraft_meter_settle(void);
 
 static inline void meter(size_t cost) {
-  if (__builtin_expect((eraft_meter_owed += cost) > METER_OWED_MAX, 0)) eraft_meter_settle();
+  if (__builtin_expect((eraft_meter_pending += cost) > METER_PENDING_MAX, 0)) eraft_meter_settle();
 }
 
 static inline size_t meter_bytes(size_t bytes) {
@@ -40,10 +43,10 @@ static inline const char *meter_parsed(const char *text) {
 
 static inline void meter_printed(int digits) { meter(METER_SLOW_CALL + METER_DIGIT * (size_t)digits); }
 
-#define for(...) for (__VA_ARGS__) if (meter(METER_ROUND), false) {} else
-#define while(...) while (meter(METER_ROUND), (__VA_ARGS__))
+#define for(...) for (__VA_ARGS__) if (meter(METER_ITERATION), false) {} else
+#define while(...) while (meter(METER_ITERATION), (__VA_ARGS__))
 
-// Some C libraries have them as macros.
+// Some C libraries define these functions as macros.
 #undef memcpy
 #undef sprintf
 #undef strchr
@@ -57,7 +60,7 @@ static inline void meter_printed(int digits) { meter(METER_SLOW_CALL + METER_DIG
 #define pow(x, y) (meter(METER_SLOW_CALL), pow(x, y))
 #define fmod(x, y) (meter(4 * METER_SLOW_CALL), fmod(x, y))
 
-// The same in each locale, and with each C library.
+// Make the behavior independent of the locale and the C library.
 #define strcoll(a, b) strcmp(meter_text(a), b)
 #undef BUFSIZ
 #define BUFSIZ 8192

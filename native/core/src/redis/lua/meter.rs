@@ -1,29 +1,35 @@
-//! What Lua has counted of its own work (`meter.h`), and the way out of it at any point.
+//! Bindings for the cost meter in `meter.h`. The meter counts the interpreter's work and can abort
+//! it at any point.
 
 use std::ffi::c_void;
 
-/// Asked whenever some work is owed. False ends it.
+/// Called when enough cost has accumulated. Returning false aborts the script.
 type Pay = unsafe extern "C" fn(payer: *mut c_void) -> bool;
 type Work = unsafe extern "C-unwind" fn(worker: *mut c_void);
 
 unsafe extern "C-unwind" {
-    /// The work of this thread since the last call.
+    /// Returns the cost that this thread has accumulated, and resets it to zero.
     #[link_name = "eraft_meter_take"]
     pub(super) safe fn take() -> usize;
-    /// Asks `Pay` now. No caller may have anything to drop.
+    /// Calls the `ChargeFn` now. This may `longjmp`, so no calling frame may own a value with a
+    /// destructor.
     #[link_name = "eraft_meter_settle"]
     pub(super) fn settle();
     fn eraft_meter_run(work: Work, worker: *mut c_void, pay: Pay, payer: *mut c_void);
 }
 
+/// Runs `work` with metering.
+///
 /// # Safety
-/// `pay` takes `payer`. If it refuses, `work` is left by `longjmp`, past every `pcall` and in the midst of an instruction: it has
-/// nothing to drop, and the interpreter is not used again before its arena is restored.
+/// `charge_context` must be a valid argument for `charge`. If `charge` returns false, `work` is
+/// aborted with `longjmp`, in the middle of a VM instruction and past every `pcall`. So `work` must
+/// not own a value with a destructor, and the interpreter must not be used again until its arena is
+/// restored.
 pub(super) unsafe fn run(mut work: &mut dyn FnMut(), pay: Pay, payer: *mut c_void) {
     unsafe extern "C-unwind" fn enter(work: *mut c_void) {
-        // SAFETY: the pointer from below.
+        // SAFETY: `run` passes a pointer to its `work` argument.
         unsafe { (*work.cast::<&mut dyn FnMut()>())() }
     }
-    // SAFETY: both pointers are used within this call alone.
+    // SAFETY: both pointers are used only during this call.
     unsafe { eraft_meter_run(enter, (&raw mut work).cast(), pay, payer) }
 }

@@ -1,13 +1,17 @@
-//! Lua 5.1, made fit for a state machine. Start at `sandbox.rs`; `prelude.lua` makes what a script sees.
+//! A deterministic Lua 5.1 sandbox for the replicated state machine. Start reading at `sandbox.rs`.
+//! `prelude.lua` sets up the environment that scripts see.
 //!
-//! SAFETY: a script does the same on every replica.
-//! Claim:   its result, its writes and the point at which it is ended follow from its source, its input and the keys.
-//! Why:     the whole interpreter lives in one arena, which is set back to the same bytes before each script: nothing is left
-//!          of earlier ones. Lua orders tables by the lower 32 bits of addresses, and these are offsets in the arena. No
-//!          function tells an address, the time, or a random number. Work is counted (`meter.h`), never timed.
-//! Rests:   all replicas have the same Lua, prelude and costs: a change to them needs a new feature level. Their C libraries agree
-//!          on `^` and on how numbers are printed (docs/redis.md).
-//! Checked: test/redis/scripts.test.ts
+//! SAFETY: a script behaves identically on every replica.
+//! Claim:   a script's result, its writes and the point at which it is aborted depend only on its
+//!          source, its arguments and the stored keys.
+//! Why:     the whole interpreter lives in one arena, which is reset to the same bytes before each
+//!          script, so earlier scripts leave no trace. Lua hashes objects by the lower 32 bits of
+//!          their addresses, which equal their offsets in the arena. No function exposes an
+//!          address, the wall clock or true randomness. Work is counted (`meter.h`), never timed.
+//! Assumes: all replicas have the same Lua version, prelude and costs, so a change to any of them
+//!          needs a new feature level. Their C libraries agree on the `^` operator and on number
+//!          formatting (docs/redis.md).
+//! Tested:  test/redis/scripts.test.ts
 
 mod arena;
 mod json;
@@ -22,11 +26,12 @@ pub(super) use library::{library, sha1};
 pub(super) use sandbox::{check, cost_of_start, run};
 pub(super) use value::{VALUE_COST, Value, items};
 
-/// What is outside of the interpreter.
+/// The interpreter's interface to the rest of eraft.
 pub(super) trait Host {
-    /// See `Keys::spend`.
+    /// See `KeyAccess::charge`.
     fn spend(&mut self, bytes: usize) -> Done<()>;
-    /// The prelude's `host(name, …)`. `Fault::Error` is raised in the script; `Fault::Abort` ends it.
+    /// Handles the prelude's `host(name, …)` calls. `RedisError::Error` is raised as a Lua error,
+    /// and `RedisError::Abort` aborts the script.
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> Done<Vec<Value<'static>>>;
 }
 

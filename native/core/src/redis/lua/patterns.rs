@@ -1,5 +1,6 @@
-//! Lua's patterns (reference manual 5.1, §5.4.1), with each step counted. Lua's own matcher cannot be ended, and a short pattern can
-//! keep it busy for years or overflow its stack.
+//! Lua's pattern matching (Lua 5.1 reference manual, §5.4.1), with a cost for each step. Lua's own
+//! matcher cannot be interrupted, and a short pattern can make it run for years or overflow its
+//! stack.
 
 use super::{Done, Host, Value, fail};
 
@@ -7,7 +8,7 @@ const STEP_COST: usize = 8;
 const DEPTH_MAX: usize = 200;
 const CAPTURES_MAX: usize = 32;
 
-/// The first match at or behind the offset `from`, as `string.find` returns it.
+/// Finds the first match at or after offset `from`, and returns the same values as `string.find`.
 pub(super) fn search(
     host: &mut dyn Host,
     text: &[u8],
@@ -27,7 +28,7 @@ pub(super) fn search(
     for start in (from..=text.len()).take(starts) {
         let end = match is_plain {
             true => matcher.literal(start, pattern)?,
-            false => matcher.rest(start, pattern, 0)?,
+            false => matcher.match_pattern(start, pattern, 0)?,
         };
         if let Some(end) = end {
             return matcher.found(start, end);
@@ -49,7 +50,7 @@ struct Matcher<'m> {
     captures: Vec<Capture>,
 }
 
-/// Where a match ends, if there is one.
+/// The end offset of a match, or `None` if there is no match.
 type End = Done<Option<usize>>;
 
 impl Matcher<'_> {
@@ -68,7 +69,8 @@ impl Matcher<'_> {
         Ok(values)
     }
 
-    fn rest(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> End {
+    /// Matches the remaining `pattern` against the text, starting at `position`.
+    fn match_pattern(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> End {
         if depth > DEPTH_MAX {
             return fail("pattern too complex");
         }
@@ -115,13 +117,14 @@ impl Matcher<'_> {
         }
     }
 
-    /// What stands for one byte, and the pattern behind it.
+    /// Splits `pattern` into its first single-byte item (a literal, class or set) and the
+    /// remainder.
     fn first_item<'p>(&mut self, pattern: &'p [u8]) -> Done<(&'p [u8], &'p [u8])> {
         let width = |at: usize| 1 + usize::from(pattern.get(at) == Some(&b'%'));
         let mut end = width(0);
         if pattern[0] == b'[' {
             end += usize::from(pattern.get(1) == Some(&b'^'));
-            end += width(end); // may be a bracket
+            end += width(end); // the first member of a set may be `]`
             while pattern.get(end).is_some_and(|&byte| byte != b']') {
                 end += width(end);
             }
@@ -154,7 +157,7 @@ impl Matcher<'_> {
             count += 1;
         }
         for taken in (usize::from(how == b'+')..=count).rev() {
-            if let Some(end) = self.rest(at + taken, rest, depth + 1)? {
+            if let Some(end) = self.match_pattern(at + taken, rest, depth + 1)? {
                 return Ok(Some(end));
             }
         }
@@ -163,7 +166,7 @@ impl Matcher<'_> {
 
     fn shortest(&mut self, mut at: usize, item: &[u8], rest: &[u8], depth: usize) -> End {
         loop {
-            let end = self.rest(at, rest, depth + 1)?;
+            let end = self.match_pattern(at, rest, depth + 1)?;
             if end.is_some() || !self.one(at, item)? {
                 return Ok(end);
             }
@@ -193,7 +196,7 @@ impl Matcher<'_> {
             return fail("too many captures");
         }
         self.captures.push(capture);
-        let end = self.rest(at, rest, depth + 1)?;
+        let end = self.match_pattern(at, rest, depth + 1)?;
         if end.is_none() {
             self.captures.pop();
         }
@@ -210,7 +213,7 @@ impl Matcher<'_> {
             return fail("invalid pattern capture");
         };
         self.captures[place] = Capture::Closed(from, at);
-        let end = self.rest(at, rest, depth + 1)?;
+        let end = self.match_pattern(at, rest, depth + 1)?;
         if end.is_none() {
             self.captures[place] = Capture::Open(from);
         }

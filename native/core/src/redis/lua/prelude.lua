@@ -1,5 +1,5 @@
--- What a script sees. Runs once, and returns the function that runs a script.
--- A script may change all of it: the next one begins with the memory as it is at the end of this file.
+-- Sets up the global environment of scripts. Runs once, and returns the `main` function that runs a script.
+-- A script may modify anything: the interpreter's memory is reset to its state at the end of this file before each run.
 local host, null = ...
 
 local error, pcall, rawget, select, tonumber, type = error, pcall, rawget, select, tonumber, type
@@ -7,18 +7,18 @@ local concat, format, rep, sub = table.concat, string.format, string.rep, string
 local floor, max, min, modf = math.floor, math.max, math.min, math.modf
 local metatable_of, raw_tostring, raw_unpack = debug.getmetatable, tostring, unpack
 
--- No files, no code but the script's own.
+-- Scripts cannot access files or load other code.
 coroutine, debug, dofile, gcinfo, getfenv, load, loadfile, loadstring, newproxy, print, setfenv = nil
 string.dump, string.gfind, table.foreach, table.foreachi = nil
 
-local function offer(library, ...)
+local function add_host_functions(library, ...)
   for _, name in ipairs({ ... }) do
     library[name] = function(...) return host(name, ...) end
   end
   return library
 end
 
--- Small enough that no sum of two overflows in C.
+-- Converts an argument to an integer, clamped so that the sum of two cannot overflow a C int.
 local function integer(value, default)
   local number = value == nil and default or tonumber(value)
   if not number or number ~= number then error('bad argument (number expected, got ' .. type(value) .. ')', 3) end
@@ -33,7 +33,7 @@ end
 
 function collectgarbage() return 0 end
 
--- Lua would call the handler on top of a stack that may be full.
+-- Calls the handler after unwinding. Lua's own xpcall calls it on top of a stack that may be full.
 function xpcall(run, handler)
   local function handle(ok, ...)
     if ok then return true, ... end
@@ -42,32 +42,32 @@ function xpcall(run, handler)
   return handle(pcall(run))
 end
 
--- As in Redis 7, a command that fails is caught as a string.
-local function caught(ok, ...)
-  local why = not ok and type((...)) == 'table' and rawget((...), 'err')
-  if why then return false, why end
+-- As in Redis 7, pcall returns the error of a failed command as a string.
+local function unwrap_error(ok, ...)
+  local message = not ok and type((...)) == 'table' and rawget((...), 'err')
+  if message then return false, message end
   return ok, ...
 end
-function _G.pcall(...) return caught(pcall(...)) end
+function _G.pcall(...) return unwrap_error(pcall(...)) end
 
--- Numbers instead of addresses.
-local names, named = {}, 0
+-- tostring prints a sequence number instead of an object's address.
+local labels, label_count = {}, 0
 function tostring(value)
   local kind, meta = type(value), metatable_of(value)
   if value ~= value then return 'nan' end
   local has_address = kind == 'table' or kind == 'function' or kind == 'userdata'
   if not has_address or (meta and rawget(meta, '__tostring')) then return raw_tostring(value) end
-  if not names[value] then
-    named = named + 1
-    names[value] = format('%s: 0x%08x', kind, named)
+  if not labels[value] then
+    label_count = label_count + 1
+    labels[value] = format('%s: 0x%08x', kind, label_count)
   end
-  return names[value]
+  return labels[value]
 end
 
 function unpack(list, from, to) return raw_unpack(list, integer(from, 1), integer(to or #list)) end
 function string.rep(part, times) return rep(part, integer(times)) end
 
--- Patterns: patterns.rs searches.
+-- String patterns. The matcher is in patterns.rs.
 
 local function find(s, pattern, from, is_plain)
   s, from = text(s), from == nil and 1 or integer(from)
@@ -86,16 +86,16 @@ function string.gmatch(s, pattern)
   s, pattern = text(s), text(pattern)
   if sub(pattern, 1, 1) == '^' then pattern = '%' .. pattern end
   local from = 0
-  local function pass(first, last, ...)
+  local function advance(first, last, ...)
     if first then from = max(first, last) end
     return captures(s, first, last, ...)
   end
-  return function() return pass(host('search', s, pattern, from, false)) end
+  return function() return advance(host('search', s, pattern, from, false)) end
 end
 
-local function gsub(s, pattern, with, most)
-  s, pattern, most = text(s), text(pattern), integer(most, 1e9)
-  if sub(pattern, 1, 1) == '^' then most = min(most, 1) end
+local function gsub(s, pattern, with, max_count)
+  s, pattern, max_count = text(s), text(pattern), integer(max_count, 1e9)
+  if sub(pattern, 1, 1) == '^' then max_count = min(max_count, 1) end
   local kind = type(with)
   local is_plain = kind ~= 'function' and kind ~= 'table' and not find(with, '%', 1, true)
   local function replacement(whole, ...)
@@ -114,35 +114,35 @@ local function gsub(s, pattern, with, most)
     count, from, copied = count + 1, max(first, last), last
     return true
   end
-  while count < most and replace(host('search', s, pattern, from, false)) do end
+  while count < max_count and replace(host('search', s, pattern, from, false)) do end
   return concat(parts) .. sub(s, copied + 1), count
 end
 string.gsub = gsub
 
--- Numbers. Each script draws the same "random" ones, unless it sets a seed.
+-- Math. math.random returns the same sequence in every script, unless the script sets a seed.
 
-offer(math, 'acos', 'asin', 'atan', 'atan2', 'cos', 'cosh', 'exp', 'log', 'log10', 'pow', 'sin', 'sinh', 'tan', 'tanh')
+add_host_functions(math, 'acos', 'asin', 'atan', 'atan2', 'cos', 'cosh', 'exp', 'log', 'log10', 'pow', 'sin', 'sinh', 'tan', 'tanh')
 
-local PRIME, drawn = 2147483647, 987654321
-function math.randomseed(seed) drawn = (host('tobit', seed) * 69069 + 987654321) % (PRIME - 1) + 1 end
+local PRIME, random_state = 2147483647, 987654321
+function math.randomseed(seed) random_state = (host('tobit', seed) * 69069 + 987654321) % (PRIME - 1) + 1 end
 function math.random(from, to)
-  drawn = drawn * 48271 % PRIME
-  if not from then return drawn / PRIME end
+  random_state = random_state * 48271 % PRIME
+  if not from then return random_state / PRIME end
   if not to then from, to = 1, from end
   from, to = floor(from), floor(to)
   if from > to then error("bad argument to 'random' (interval is empty)", 2) end
-  return from + floor(drawn / PRIME * (to - from + 1))
+  return from + floor(random_state / PRIME * (to - from + 1))
 end
 
-bit = offer({}, 'tobit', 'bnot', 'bswap', 'band', 'bor', 'bxor', 'lshift', 'rshift', 'arshift', 'rol', 'ror')
+bit = add_host_functions({}, 'tobit', 'bnot', 'bswap', 'band', 'bor', 'bxor', 'lshift', 'rshift', 'arshift', 'rol', 'ror')
 function bit.tohex(number, digits)
   digits = integer(digits, 8)
   return sub(format(digits < 0 and '%08X' or '%08x', host('tobit', number) % 4294967296), max(1, 9 - max(digits, -digits)))
 end
 
-cjson = offer({ null = null }, 'encode', 'decode')
+cjson = add_host_functions({ null = null }, 'encode', 'decode')
 
-redis = offer({
+redis = add_host_functions({
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   log = function() end,
   replicate_commands = function() return true end,
@@ -156,9 +156,9 @@ function redis.call(...)
   return reply
 end
 
-function redis.error_reply(why)
-  why = gsub(why, '^%-', '')
-  return { err = find(why, ' ', 1, true) and why or 'ERR ' .. why }
+function redis.error_reply(message)
+  message = gsub(message, '^%-', '')
+  return { err = find(message, ' ', 1, true) and message or 'ERR ' .. message }
 end
 
 KEYS, ARGV = false, false
@@ -172,6 +172,6 @@ return function(script)
   local ok, result = pcall(script)
   if ok then return host('return', result) end
   local kind = type(result)
-  local why = kind == 'table' and rawget(result, 'err') or (kind == 'string' or kind == 'number') and 'ERR ' .. result
-  host('fail', type(why) == 'string' and why or 'ERR unknown error')
+  local message = kind == 'table' and rawget(result, 'err') or (kind == 'string' or kind == 'number') and 'ERR ' .. result
+  host('fail', type(message) == 'string' and message or 'ERR unknown error')
 end

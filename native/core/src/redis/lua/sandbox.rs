@@ -1,6 +1,9 @@
-//! One interpreter for each thread that runs scripts, and the three ways in which it calls back: for memory, to count, to the host.
+//! The Lua sandbox. Each thread that runs scripts has one interpreter, which calls back into Rust
+//! to allocate memory, to charge costs and to call host functions.
 //!
-//! Lua raises errors by `longjmp`, and is ended by it. So the callbacks do their work in functions that return first, and own nothing themselves.
+//! Lua raises errors with `longjmp`, and the meter aborts scripts the same way. A jump skips Rust
+//! destructors, so the callbacks own no values. They do their work in helper functions that return
+//! before any jump.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -19,24 +22,24 @@ use crate::redis::{TOO_COSTLY, refuse};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
 const NOT_COMPILED: &str = "Error compiling script (new function)";
-/// Of the images of compiled scripts. Beyond it all are forgotten.
+/// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
 const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
 }
 
-/// Of finding a script, and setting the arena back.
+/// Returns the cost of looking up a script in the cache and resetting the arena.
 pub(in crate::redis) fn cost_of_start(source: &[u8]) -> usize {
     2048 + source.len()
 }
 
-/// Does it compile?
+/// Compiles a script without running it, and returns any compile error.
 pub(in crate::redis) fn check(code: &[u8], host: &mut dyn Host) -> Done<()> {
     SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, host))
 }
 
-/// The script takes its input from `host`, and leaves its result there.
+/// Runs a script. The script gets its arguments from `host` and passes its result to `host`.
 pub(in crate::redis) fn run(code: &[u8], host: &mut dyn Host) -> Done<()> {
     SANDBOX.with_borrow_mut(|sandbox| {
         sandbox.load(code, host)?;
@@ -46,29 +49,30 @@ pub(in crate::redis) fn run(code: &[u8], host: &mut dyn Host) -> Done<()> {
 
 struct Sandbox {
     lua: *mut lua_State,
-    /// Owned. The interpreter has the same pointer.
+    /// Owned by the sandbox. The interpreter holds the same pointer as its allocator's user data.
     shared: *mut Shared,
-    /// With the prelude's `main` on the stack; and with a script above it.
+    /// The arena after the prelude has run, with the prelude's `main` function on the stack.
     fresh: Image,
-    /// Each with the cost of compiling it.
+    /// By source code: the arena with the compiled script on the stack above `main`, and the cost
+    /// of compiling it.
     compiled: HashMap<Vec<u8>, (Image, usize)>,
     compiled_bytes: usize,
 }
 
 struct Shared {
     arena: Arena,
-    /// On their way to the stack.
+    /// The results of a host call, which `call_host` pushes onto the Lua stack.
     results: Vec<Value<'static>>,
-    /// A `Running`, during `Sandbox::metered`.
+    /// Points to a `RunningScript` during `Sandbox::run_metered`, and is null otherwise.
     running: *mut c_void,
 }
 
 struct Running<'h> {
     host: &'h mut dyn Host,
-    /// So much of the arena was counted.
+    /// The number of arena bytes that were already charged.
     counted: usize,
     cost: usize,
-    /// Why the script is being ended.
+    /// Set once the script must be aborted: either an error, or the payload of a panic in the host.
     end: Option<Result<Fault, Box<dyn Any + Send>>>,
 }
 
@@ -79,11 +83,12 @@ impl Sandbox {
             results: Vec::new(),
             running: null_mut(),
         }));
-        // SAFETY: `shared` lives as long as the interpreter. Unprotected calls fail only without memory, and the arena is empty.
+        // SAFETY: `shared` lives as long as the interpreter. The unprotected calls can fail only by
+        // running out of memory, and the arena is empty.
         unsafe {
             let lua = lua_newstate(allocate, shared.cast());
             lua_gc(lua, LUA_GCSTOP, 0);
-            lua_checkstack(lua, 3 * DEPTH_MAX); // else each script would move the stack
+            lua_checkstack(lua, 3 * DEPTH_MAX); // grow the stack once, not in every script
             for open in [
                 luaopen_base,
                 luaopen_table,
@@ -97,7 +102,7 @@ impl Sandbox {
             assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
-            assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the prelude runs");
+            assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the Lua prelude failed");
             let fresh = (*shared).arena.image();
             Sandbox {
                 lua,
@@ -109,13 +114,15 @@ impl Sandbox {
         }
     }
 
-    /// Leaves the interpreter as if it had just begun, and compiled this alone. It costs as much, too: what is kept differs from
-    /// replica to replica.
+    /// Resets the interpreter to the state in which it has compiled only this script. A cache hit
+    /// is charged the same cost as compiling, because cache contents differ between replicas.
     fn load(&mut self, code: &[u8], host: &mut dyn Host) -> Done<()> {
         if code.starts_with(b"\x1b") {
-            return refuse(format!("{NOT_COMPILED}: a script must be text")); // Lua does not verify compiled code
+            // Reject bytecode, because Lua does not verify it.
+            return refuse(format!("{NOT_COMPILED}: a script must be text"));
         }
-        // SAFETY: the interpreter does not run, and the images are of its arena. Compiling is protected, and leaves a string when it fails.
+        // SAFETY: the interpreter is not running, and the images belong to its arena. Compiling is
+        // a protected call, and leaves a string on the stack if it fails.
         unsafe {
             if let Some((image, cost)) = self.compiled.get(code) {
                 (*self.shared).arena.restore(image);
@@ -137,22 +144,26 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Right after `load`.
+    /// Runs the script. Must directly follow `load`.
     fn call(&mut self, host: &mut dyn Host) -> Done<()> {
-        // SAFETY: `main` and the script are on the stack. What comes next begins with `load`.
+        // SAFETY: `main` and the script are on the stack. The next use of the sandbox starts with
+        // `load`, which restores the arena.
         let (status, _) = unsafe {
             let done = self.metered(host, |lua| lua_pcall(lua, 1, 0, 0));
             (*self.shared).results.clear();
             (*self.shared).arena.trim();
             done?
         };
-        (status == 0).then_some(()).ok_or(TOO_COSTLY) // `main` catches all that the script raises
+        // `main` catches all script errors, so a failure here means that a resource limit was
+        // reached.
+        (status == 0).then_some(()).ok_or(TOO_COSTLY)
     }
 
-    /// Returns the status of `work`, and what the interpreter has cost.
+    /// Runs `work` with metering. Returns its status code and the interpreter's cost.
     ///
     /// # Safety
-    /// `work` is one protected call. After an error the arena has to be restored.
+    /// `work` must be a single protected call. After an error, the arena must be restored before
+    /// the interpreter is used again.
     unsafe fn metered(
         &mut self,
         host: &mut dyn Host,
@@ -165,12 +176,13 @@ impl Sandbox {
             cost: 0,
             end: None,
         };
-        // SAFETY: callbacks come only within `meter::run`, while `running` is left alone.
+        // SAFETY: the callbacks run only within this block, which does not access `running` while
+        // they do.
         unsafe {
             running.counted = (*shared).arena.used();
             (*shared).running = (&raw mut running).cast();
             meter::run(&mut || status = work(self.lua), pay, shared.cast());
-            pay(shared.cast()); // the rest
+            pay(shared.cast()); // charge the remaining cost
             (*shared).running = null_mut();
         }
         match running.end {
@@ -183,13 +195,16 @@ impl Sandbox {
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        // SAFETY: from `Box::into_raw`. The interpreter holds nothing outside of the arena, so it needs no closing.
+        // SAFETY: the pointer came from `Box::into_raw`. The interpreter owns nothing outside the
+        // arena, so `lua_close` is not needed.
         drop(unsafe { Box::from_raw(self.shared) });
     }
 }
 
 impl Running<'_> {
-    /// Pays for new memory and work, and does `work`. An error is one to raise, unless `end` is set.
+    /// Charges for the memory and work used since the last call, then runs `work`. On `Err`, the
+    /// script must be aborted if `abort_reason` is set. Otherwise the message is raised as a Lua
+    /// error.
     fn attempt<T>(
         &mut self,
         arena: &Arena,
@@ -216,9 +231,9 @@ impl Running<'_> {
     }
 }
 
-/// Pushes the function, or why there is none.
+/// Compiles `code`, and pushes the resulting function or an error message.
 unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
-    // SAFETY: the call is protected.
+    // SAFETY: `luaL_loadbuffer` is a protected call.
     unsafe { luaL_loadbuffer(lua, code.as_ptr().cast(), code.len(), name.as_ptr()) }
 }
 
@@ -228,7 +243,8 @@ unsafe extern "C" fn allocate(
     old: usize,
     new: usize,
 ) -> *mut c_void {
-    // SAFETY: the pointer given to `lua_newstate`; nobody borrows the arena across a call that allocates.
+    // SAFETY: `shared` is the pointer that was passed to `lua_newstate`. The arena is never
+    // borrowed across a call that allocates.
     unsafe {
         (*shared.cast::<Shared>())
             .arena
@@ -239,16 +255,19 @@ unsafe extern "C" fn allocate(
 
 unsafe extern "C" fn pay(shared: *mut c_void) -> bool {
     let shared = shared.cast::<Shared>();
-    // SAFETY: within `Sandbox::metered`. Who else uses `running` takes it away meanwhile.
+    // SAFETY: this runs only within `Sandbox::run_metered`. `dispatch_host_call`, the only other
+    // user of `running`, sets the pointer to null while it uses it.
     unsafe {
         let running = (*shared).running.cast::<Running<'_>>().as_mut();
         running.is_none_or(|running| running.attempt(&(*shared).arena, |_| Ok(())).is_ok())
     }
 }
 
-/// Has the host answer the arguments on the stack, into `results`. False: that is an error. Nothing jumps out of here.
+/// Calls the host with the arguments on the Lua stack, and stores its return values in `results`.
+/// On failure, stores the error message there and returns false. Never exits by `longjmp`.
 unsafe fn answer(lua: *mut lua_State, shared: *mut Shared) -> bool {
-    // SAFETY: reading allocates nothing in Lua, and `pay` refuses nothing without `running`. The values end with this call.
+    // SAFETY: reading values allocates nothing in Lua, and `charge_callback` never aborts while
+    // `running` is null. The borrowed values do not outlive this call.
     unsafe {
         let running = replace(&mut (*shared).running, null_mut());
         let done = (*running.cast::<Running<'_>>()).attempt(&(*shared).arena, |host| {
@@ -266,14 +285,15 @@ unsafe fn answer(lua: *mut lua_State, shared: *mut Shared) -> bool {
 }
 
 unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
-    // SAFETY: the prelude calls it only while a script runs. Room on the stack is made first. Nothing here has to be dropped.
+    // SAFETY: the prelude calls this function only while a script runs. Stack space is reserved
+    // first. No local value has a destructor.
     unsafe {
         luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
         let mut shared = null_mut();
         lua_getallocf(lua, &mut shared);
         let shared = shared.cast::<Shared>();
         let is_done = answer(lua, shared);
-        meter::settle(); // a script that is ended gets no further
+        meter::settle(); // does not return if the script was aborted
         let results = &(*shared).results;
         for result in results {
             result.push(lua);

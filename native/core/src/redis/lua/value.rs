@@ -1,4 +1,4 @@
-//! Lua's values in Rust, so that nothing but this file and `sandbox.rs` touches its stack.
+//! A Rust representation of Lua values. Only this file and `sandbox.rs` access the Lua stack.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use mlua_sys::*;
 
 use super::{Done, Host, meter};
 
-/// Of tables within tables.
+/// The maximum nesting depth of tables.
 pub(super) const DEPTH_MAX: i32 = 128;
 pub(in crate::redis) const VALUE_COST: usize = 64;
 
@@ -17,7 +17,7 @@ pub(in crate::redis) enum Value<'l> {
     Boolean(bool),
     Number(f64),
     Text(Cow<'l, [u8]>),
-    /// In the order of `next`.
+    /// Key-value pairs, in the order of Lua's `next`.
     Table(Vec<(Value<'l>, Value<'l>)>),
     Function,
     TooDeep,
@@ -37,7 +37,8 @@ impl<'l> Value<'l> {
         )
     }
 
-    /// A string, or a number with all its digits.
+    /// Returns the bytes of a string, or a number formatted with full precision. Returns `None` for
+    /// other types.
     pub fn as_word(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Value::Text(text) => Some(Cow::Borrowed(text)),
@@ -46,7 +47,7 @@ impl<'l> Value<'l> {
         }
     }
 
-    /// A place in a list, from 1 on.
+    /// Returns the value as a 1-based array index, if it is a positive integer.
     pub(super) fn as_index(&self) -> Option<usize> {
         match self {
             Value::Number(number) if *number >= 1.0 && number.fract() == 0.0 => {
@@ -56,10 +57,11 @@ impl<'l> Value<'l> {
         }
     }
 
-    /// Raises no Lua error.
+    /// Reads a value from the Lua stack. Never raises a Lua error.
     ///
     /// # Safety
-    /// `at` is a place on the stack, from 1 on; there is room for two values for each level of `depth`. `'l` ends with the script.
+    /// `stack_index` must be a valid positive index, and the stack must have two free slots for
+    /// each level of `depth`. `'l` must not outlive the script.
     pub(super) unsafe fn read(
         lua: *mut lua_State,
         at: i32,
@@ -67,7 +69,8 @@ impl<'l> Value<'l> {
         host: &mut dyn Host,
     ) -> Done<Value<'l>> {
         host.spend(VALUE_COST + meter::take())?;
-        // SAFETY: each value is read as what it is, which allocates nothing. Strings stay, as nothing is collected.
+        // SAFETY: each value is read as its own type, which allocates nothing. Strings remain valid
+        // because garbage collection is disabled.
         unsafe {
             Ok(match lua_type(lua, at) {
                 LUA_TNIL => Value::Nil,
@@ -99,10 +102,13 @@ impl<'l> Value<'l> {
         }
     }
 
+    /// Pushes the value onto the Lua stack.
+    ///
     /// # Safety
-    /// Within a protected call. Without memory or budget, Lua jumps out of here: no caller may have anything to drop.
+    /// Must run within a protected call. If memory or the cost budget runs out, Lua exits by
+    /// `longjmp`, so no calling frame may own a value with a destructor.
     pub(super) unsafe fn push(&self, lua: *mut lua_State) {
-        // SAFETY: room is made first.
+        // SAFETY: stack space is reserved first.
         unsafe {
             luaL_checkstack(lua, 1, c"too many results".as_ptr());
             match self {
@@ -124,7 +130,7 @@ impl<'l> Value<'l> {
     }
 }
 
-/// What a table has at the places from 1 to `count`.
+/// Returns a table's values at the indexes 1 to `count`.
 pub(in crate::redis) fn items<'v>(
     pairs: &'v [(Value<'v>, Value<'v>)],
     count: usize,
