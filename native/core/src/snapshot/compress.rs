@@ -1,16 +1,17 @@
-//! LZ4 blocks, by the library that RocksDB brings along: quick enough to cost less than the disk and the network it spares.
+//! LZ4 block compression, using the library that RocksDB already links. It costs less time than it
+//! saves on disk and network.
 
 use std::ffi::c_int;
 
 use super::format::{COMPRESSION_LZ4, COMPRESSION_NONE};
 
-/// No byte of a block stands for more.
+/// LZ4's maximum expansion ratio on decompression.
 const LZ4_GROWTH_MAX: usize = 255;
 
-/// Appends `raw` to `out`, compressed where that saves anything. Returns how it stands there.
+/// Appends `raw` to `out`, compressed if that makes it smaller. Returns the compression type used.
 pub(super) fn compress(raw: &[u8], out: &mut Vec<u8>) -> u32 {
     let start = out.len();
-    // Room for less than `raw`: what does not get smaller is not worth the work of a reader.
+    // Allow one byte less than `raw`, so that compression fails unless it saves space.
     out.resize(start + raw.len().saturating_sub(1), 0);
     let written = lz4_compress(raw, &mut out[start..]);
     if written == 0 {
@@ -22,7 +23,8 @@ pub(super) fn compress(raw: &[u8], out: &mut Vec<u8>) -> u32 {
     COMPRESSION_LZ4
 }
 
-/// The `raw_length` bytes that `stored` stands for, into `out`, whose contents go. False: it stands for none such.
+/// Replaces the contents of `out` with the decompressed `stored`. Returns false if the input is
+/// malformed or does not yield exactly `raw_length` bytes.
 pub(super) fn decompress(
     compression: u32,
     stored: &[u8],
@@ -43,7 +45,7 @@ pub(super) fn decompress(
     }
 }
 
-/// Bytes written; 0 when it does not fit, or there is nothing.
+/// Returns the bytes written, or 0 if the input is empty or the output does not fit.
 fn lz4_compress(raw: &[u8], out: &mut [u8]) -> usize {
     let (Ok(length), Ok(room)) = (c_int::try_from(raw.len()), c_int::try_from(out.len())) else {
         return 0;
@@ -51,28 +53,32 @@ fn lz4_compress(raw: &[u8], out: &mut [u8]) -> usize {
     if length == 0 || room == 0 {
         return 0;
     }
-    // SAFETY: a call into C with two ranges.
-    // Claim:   it reads `length` bytes of `raw`, writes at most `room` bytes of `out`, and keeps neither.
-    // Why:     both pointers and lengths are those of live slices, of which `out` is borrowed alone; LZ4 promises never to
-    //          write behind `room`, and answers 0 when that is too little.
-    // Rests:   lz4.h, LZ4_compress_default.
-    // Checked: the tests below, with rooms that are too small.
+    // SAFETY: an FFI call with two buffers.
+    // Claim:   it reads `length` bytes of `raw`, writes at most `capacity` bytes of `out`, and
+    //          retains neither pointer.
+    // Why:     both pointers and lengths come from live slices, and `out` is borrowed exclusively.
+    //          LZ4 never writes past `capacity`, and returns 0 if that is too small.
+    // Assumes: the contract of LZ4_compress_default in lz4.h.
+    // Tested:  the tests below, with output buffers that are too small.
     let written = unsafe {
         lz4_sys::LZ4_compress_default(raw.as_ptr().cast(), out.as_mut_ptr().cast(), length, room)
     };
     usize::try_from(written).unwrap_or(0)
 }
 
-/// Bytes written; None when `stored` is malformed, or stands for more than `out` holds.
+/// Returns the bytes written, or `None` if `stored` is malformed or the output does not fit.
 fn lz4_decompress(stored: &[u8], out: &mut [u8]) -> Option<usize> {
     let length = c_int::try_from(stored.len()).ok()?;
     let room = c_int::try_from(out.len()).ok()?;
-    // SAFETY: a call into C with two ranges, of which the first may hold anything.
-    // Claim:   it reads `length` bytes of `stored`, writes at most `room` bytes of `out`, and keeps neither.
-    // Why:     both pointers and lengths are those of live slices, of which `out` is borrowed alone; this is the function of
-    //          LZ4 that is made for bytes from strangers: malformed ones give a negative number.
-    // Rests:   lz4.h, LZ4_decompress_safe. What gets here has a checksum that is right, too.
-    // Checked: the tests below, with bytes that are cut off, flipped and random.
+    // SAFETY: an FFI call with two buffers; the input is untrusted.
+    // Claim:   it reads `length` bytes of `stored`, writes at most `capacity` bytes of `out`, and
+    //          retains neither pointer.
+    // Why:     both pointers and lengths come from live slices, and `out` is borrowed exclusively.
+    //          This LZ4 function is designed for untrusted input, and returns a negative number if
+    //          the input is malformed.
+    // Assumes: the contract of LZ4_decompress_safe in lz4.h. The input has also passed its
+    //          checksum.
+    // Tested:  the tests below, with truncated and corrupted input.
     let written = unsafe {
         lz4_sys::LZ4_decompress_safe(
             stored.as_ptr().cast(),
@@ -122,25 +128,25 @@ mod tests {
         for cut in 0..stored.len() {
             assert!(
                 !decompress(COMPRESSION_LZ4, &stored[..cut], raw.len(), &mut out),
-                "cut at {cut}"
+                "truncated at {cut}"
             );
         }
         assert!(
             !decompress(COMPRESSION_LZ4, &stored, raw.len() - 1, &mut out),
-            "too little room"
+            "the expected length is too small"
         );
         assert!(
             !decompress(COMPRESSION_LZ4, &stored, raw.len() + 1, &mut out),
-            "too much"
+            "the expected length is too large"
         );
         assert!(
             !decompress(2, &stored, raw.len(), &mut out),
-            "an unknown way"
+            "unknown compression type"
         );
         for at in 0..stored.len() {
             let mut flipped = stored.clone();
             flipped[at] ^= 0x55;
-            // It may stand for something: it only must not reach beyond its room.
+            // Corrupted input may decode successfully, but must not overflow the output.
             decompress(COMPRESSION_LZ4, &flipped, raw.len(), &mut out);
             assert!(out.len() <= raw.len());
         }

@@ -1,4 +1,4 @@
-//! The bytes of a snapshot, part by part, from rows: for a file, or for whoever reads along.
+//! Encodes rows into the parts of a snapshot, for a file or a backup stream.
 
 use super::SnapshotError;
 use super::compress::compress;
@@ -9,23 +9,23 @@ use super::header::{CONF_BYTES_MAX, Header};
 use super::rows::{push_row, row_bytes};
 use super::verify::Summary;
 
-/// Each call appends whole parts to its `out`. All parts, one behind the other, are a snapshot.
+/// Each call appends whole parts to its `out`. Their concatenation is the snapshot.
 pub struct Encoder {
     raw: Vec<u8>,
     rows: u32,
     seen: Summary,
-    /// Checksum of the checksums so far.
+    /// The running checksum over the checksums of all parts so far.
     all: u32,
 }
 
 impl Encoder {
     /// Appends the header.
     ///
-    /// Errors: `Refused` for a membership that is too large.
+    /// Errors: `Rejected` if the configuration is too large.
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Result<Encoder, SnapshotError> {
         if header.conf.len() > CONF_BYTES_MAX {
             return Err(SnapshotError::refused(
-                "the membership is too large for a snapshot",
+                "the membership configuration is too large for a snapshot",
             ));
         }
         let encoded = header.encode();
@@ -39,20 +39,22 @@ impl Encoder {
         })
     }
 
-    /// Adds a row; keys ascend. True: the chunk is full, and `end_chunk` is due before the next row.
+    /// Adds a row. Keys must be added in ascending order. Returns true if the chunk is full; call
+    /// `end_chunk` before the next row then.
     ///
-    /// Panics if the row is larger than a chunk may be, which no row within the limits is.
+    /// Panics if the row does not fit in a chunk, which cannot happen within the key and value size
+    /// limits.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> bool {
         assert!(
             row_bytes(key, value) <= CHUNK_BYTES_MAX - CHUNK_TARGET_BYTES,
-            "a row larger than the limits"
+            "row exceeds the key and value size limits"
         );
         push_row(&mut self.raw, key, value);
         self.rows += 1;
         self.raw.len() >= CHUNK_TARGET_BYTES
     }
 
-    /// Appends the rows since the last call as a chunk; nothing if there were none.
+    /// Appends the buffered rows as a chunk. Does nothing if there are none.
     pub fn end_chunk(&mut self, out: &mut Vec<u8>) {
         if self.rows == 0 {
             return;

@@ -1,27 +1,27 @@
-//! What can go wrong with a snapshot file.
+//! The errors of reading, writing and receiving snapshot files.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The bytes are not what was written.
+    /// The file is corrupt.
     #[error("the snapshot {} is damaged at byte {offset}: {what}", file.display())]
     Damaged {
         file: PathBuf,
         offset: u64,
         what: &'static str,
     },
-    #[error("the snapshot {} has format {found}; this eraft reads format {known}", file.display())]
+    #[error("the snapshot {} has format {found}; this version of eraft reads format {known}", file.display())]
     Version {
         file: PathBuf,
         found: u32,
         known: u32,
     },
-    /// What a sender offers, or asks to be taken, cannot be.
+    /// The request or the sender's announcement is invalid.
     #[error("{what}")]
     Refused { what: String },
-    #[error("no space for the snapshot {}", file.display())]
+    #[error("no disk space left for the snapshot {}", file.display())]
     Full { file: PathBuf },
     #[error("cannot {what} {}: {reason}", file.display())]
     Io {
@@ -50,7 +50,7 @@ impl SnapshotError {
         }
     }
 
-    /// What was read begins behind so many bytes of the file.
+    /// Adds `bytes` to a corruption offset, for data that was decoded from the middle of a file.
     pub(super) fn behind(mut self, bytes: u64) -> SnapshotError {
         if let SnapshotError::Damaged { offset, .. } = &mut self {
             *offset += bytes;

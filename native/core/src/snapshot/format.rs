@@ -1,23 +1,27 @@
-//! The bytes of a snapshot behind its header: docs/snapshot-format.md. Frozen: a change raises the version.
+//! The format of a snapshot's chunks and trailer; see docs/snapshot-format.md. Any change requires
+//! a new format version.
 //!
 //! ```text
 //! chunk    0       4          8             12     16           20              24     28       32
 //!          | magic | sequence | compression | rows | raw length | stored length | zero | crc32c | stored …, zeros up to 8 |
-//! trailer  0       8        12     16     24          32               36       40
-//!          | magic | chunks | zero | rows | raw bytes | crc32c of all | crc32c |
+//! trailer  0       8        12     16     24          32                  36       40
+//!          | magic | chunks | zero | rows | raw bytes | combined checksum | crc32c |
 //! ```
-//! Little-endian. A chunk's checksum covers its first 28 bytes, then all that follows it; a trailer's all before it. `crc32c of all` is taken of the checksums of the header and of every chunk, in order.
+//! Little-endian. A chunk's checksum covers its first 28 bytes and everything after the checksum.
+//! The trailer's checksum covers all preceding trailer bytes. The combined checksum is the CRC32C
+//! of the checksums of the header and of every chunk, in order.
 
 use super::header::{HEADER_BYTES_MAX, header_length};
 
-/// Rows are gathered up to so many raw bytes; a single larger row makes a chunk of its own. A chunk is what is worked on without a
-/// rest: 1 MiB took a processor from others for up to 10 ms.
+/// A chunk ends once it has this many uncompressed bytes. A chunk is processed without pausing, and
+/// 1 MiB chunks occupied a CPU for up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
-/// Raw bytes of a chunk at most, as this eraft writes them: the largest row is a key and a value within the limits.
+/// The largest uncompressed chunk that this version writes. It has space for a row with a key and a
+/// value of maximum size.
 pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The same, of any header that is believed: what a reader may have to allocate.
+/// The largest chunk size that is accepted from a header. It bounds a reader's allocations.
 pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
-/// Of a part that travels.
+/// The largest part that can be transferred.
 pub const PART_BYTES_MAX: usize = CHUNK_HEAD_BYTES + CHUNK_BYTES_READ_MAX;
 
 pub(super) const CHUNK_HEAD_BYTES: usize = 32;
@@ -30,10 +34,10 @@ const _: () =
     assert!(CHUNK_TARGET_BYTES <= CHUNK_BYTES_MAX && CHUNK_BYTES_MAX <= CHUNK_BYTES_READ_MAX);
 const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32::MAX as usize);
 
-/// Why bytes are no part of a snapshot: what is wrong, and how far from their start.
+/// A decoding error: the offset within the part, and a description.
 pub(super) type Fault = (usize, &'static str);
 
-/// What stands before the rows of a chunk.
+/// The header of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkHead {
     pub sequence: u32,
@@ -47,17 +51,18 @@ pub(super) const COMPRESSION_NONE: u32 = 0;
 pub(super) const COMPRESSION_LZ4: u32 = 1;
 
 impl ChunkHead {
-    /// Of the whole chunk: head, stored bytes, padding.
+    /// Returns the size of the whole chunk: header, stored bytes and padding.
     pub fn part_bytes(&self) -> usize {
         CHUNK_HEAD_BYTES + (self.stored_length as usize).next_multiple_of(8)
     }
 
-    /// Fills in the head of `part`, whose stored bytes and padding stand in place. Returns the checksum.
+    /// Writes this header into `part`, which must already contain the stored bytes and the padding.
+    /// Returns the checksum.
     pub fn seal(&self, part: &mut [u8]) -> u32 {
         assert_eq!(
             part.len(),
             self.part_bytes(),
-            "a chunk is exactly one part long"
+            "the buffer must have the exact size of the chunk"
         );
         part[0..4].copy_from_slice(&CHUNK_MAGIC);
         let numbers = [
@@ -76,13 +81,14 @@ impl ChunkHead {
         checksum
     }
 
-    /// The head at the front of `bytes`, if it is one: bounded by `raw_max`, not verified.
+    /// Decodes the chunk header at the start of `bytes`. Checks its length against `raw_bytes_max`,
+    /// but not its checksum.
     pub fn decode(bytes: &[u8], raw_max: usize) -> Result<ChunkHead, Fault> {
         if bytes.len() < CHUNK_HEAD_BYTES {
-            return Err((bytes.len(), "it ends within a chunk"));
+            return Err((bytes.len(), "a chunk is truncated"));
         }
         if bytes[0..4] != CHUNK_MAGIC {
-            return Err((0, "no chunk begins here"));
+            return Err((0, "wrong chunk magic number"));
         }
         let head = ChunkHead {
             sequence: get_u32(bytes, 4),
@@ -92,20 +98,20 @@ impl ChunkHead {
             stored_length: get_u32(bytes, 20),
         };
         if head.raw_length as usize > raw_max || head.stored_length > head.raw_length {
-            return Err((16, "a chunk is larger than its header allows"));
+            return Err((16, "a chunk exceeds the size limit in the snapshot header"));
         }
         Ok(head)
     }
 
-    /// The head of the whole chunk `part`, its checksum verified; and the checksum.
+    /// Verifies the whole chunk `part`, and returns its header and checksum.
     pub fn open(part: &[u8], raw_max: usize) -> Result<(ChunkHead, u32), Fault> {
         let head = ChunkHead::decode(part, raw_max)?;
         if part.len() != head.part_bytes() {
-            return Err((20, "a chunk has another length than its head says"));
+            return Err((20, "a chunk's length does not match its header"));
         }
         let checksum = get_u32(part, 28);
         if chunk_checksum(part) != checksum {
-            return Err((0, "a chunk does not verify"));
+            return Err((0, "chunk checksum mismatch"));
         }
         let padding = &part[CHUNK_HEAD_BYTES + head.stored_length as usize..];
         if get_u32(part, 24) != 0 || !is_zero(padding) {
@@ -119,7 +125,7 @@ pub(super) fn chunk_checksum(part: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEAD_BYTES..])
 }
 
-/// What proves that a snapshot is whole.
+/// The last part of a snapshot. Its totals prove that no chunk is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Trailer {
     pub chunks: u32,
@@ -145,14 +151,14 @@ impl Trailer {
         if bytes.len() != TRAILER_BYTES {
             return Err((
                 bytes.len().min(TRAILER_BYTES),
-                "its trailer is cut off, or more follows it",
+                "the trailer is truncated or followed by extra data",
             ));
         }
         if bytes[0..8] != TRAILER_MAGIC || get_u32(bytes, 36) != crc32c::crc32c(&bytes[..36]) {
-            return Err((0, "its trailer does not verify"));
+            return Err((0, "wrong trailer magic number or checksum"));
         }
         if get_u32(bytes, 12) != 0 {
-            return Err((12, "its trailer is malformed"));
+            return Err((12, "the trailer is malformed"));
         }
         Ok(Trailer {
             chunks: get_u32(bytes, 8),
@@ -163,8 +169,9 @@ impl Trailer {
     }
 }
 
-/// How long the part is that begins with `begin`; None if none does. Bounded by PART_BYTES_MAX, not verified. `begin`: at least
-/// HEADER_BYTES_MIN bytes, or as many as there are.
+/// Returns the length of the part that starts with `prefix`, or `None` if no part starts there. The
+/// length is at most `PART_BYTES_MAX`; checksums are not verified. `prefix` must have at least
+/// `HEADER_BYTES_MIN` bytes, or all remaining bytes of the file.
 pub(super) fn part_bytes(begin: &[u8], first: bool) -> Option<usize> {
     if first {
         return header_length(begin).ok();
@@ -176,20 +183,21 @@ pub(super) fn part_bytes(begin: &[u8], first: bool) -> Option<usize> {
     Some(head.part_bytes())
 }
 
-/// True where a trailer begins and not a chunk: not verified.
+/// Returns true if `bytes` starts with the trailer's magic number.
 pub(super) fn is_trailer(bytes: &[u8]) -> bool {
     bytes.starts_with(&TRAILER_MAGIC)
 }
 
-/// Which state a snapshot is: group, index and term.
+/// The (group, index, term) of a snapshot.
 pub type Place = (u32, u64, u64);
 
-/// The file's name: made of numbers alone, whoever sent it.
+/// Returns the snapshot's file name. It is built from numbers only, so a peer cannot influence the
+/// path.
 pub fn snapshot_name((group, index, term): Place) -> String {
     format!("{group:08x}-{index:016x}-{term:016x}.snap")
 }
 
-/// What a name of ours says, without what follows `.snap`.
+/// The inverse of `snapshot_name`. The name must end in `.snap`.
 pub fn snapshot_of(name: &str) -> Option<Place> {
     let mut numbers = name.strip_suffix(".snap")?.split('-');
     let mut number = |length: usize| {

@@ -1,4 +1,4 @@
-//! Fuzzers of snapshots, as a peer sends them and as a backup holds them.
+//! Fuzzers for snapshots, both as parts from a peer and as a backup file.
 //!
 //! Reaches: format.rs Header::decode ChunkHead::decode Trailer::decode
 
@@ -27,7 +27,7 @@ fn is_whole(mut bytes: &[u8]) -> bool {
             return false;
         }
         if let (0, Some(header)) = (offset, verifier.header()) {
-            let said = 20..part.len() - 8; // without the size of chunks and the checksum
+            let said = 20..part.len() - 8; // skips the chunk size limit and the checksum
             assert_eq!(header.encode()[said.clone()], part[said]);
         }
         bytes = rest;
@@ -35,7 +35,7 @@ fn is_whole(mut bytes: &[u8]) -> bool {
     verifier.is_whole()
 }
 
-/// A file is sound if its parts are, and only then.
+/// Checks that a file is accepted exactly if its sequence of parts is accepted.
 fn file(bytes: &mut [u8]) -> bool {
     repair_parts(bytes);
     let (fs, path) = (MemoryFileSystem::new(), Path::new("/data/backup"));
@@ -71,7 +71,7 @@ fn repair_parts(mut bytes: &mut [u8]) -> Option<u32> {
     }
 }
 
-/// One chunk as it is, and one that is compressed.
+/// Returns a snapshot with one uncompressed chunk and one compressed chunk.
 fn samples() -> Samples {
     let header = Header {
         index: 5,

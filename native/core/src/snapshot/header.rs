@@ -1,13 +1,13 @@
-//! The header of a snapshot: what it is of. docs/snapshot-format.md; frozen: a change raises the version.
+//! The snapshot header; see docs/snapshot-format.md. Any change requires a new format version.
 //!
 //! ```text
-//! 0        8         12             16                20      24         40        56   72      80     88     96         104
-//! | magic  | version | header bytes | chunk bytes max | group | founders | cluster | id | index | term | time | revision |
+//! 0        8         12             16                20      24             40        56   72      80     88     96         104
+//! | magic  | version | header bytes | chunk bytes max | group | bootstrap id | cluster | id | index | term | time | revision |
 //! 104             112          120           124      128
 //! | next revision | conf index | conf length | bounds | conf …, start …, end …, zeros up to 8 | crc32c | zero |
 //! ```
-//! Little-endian. `bounds`: the lengths of `start` and `end`, 15 bits each, then a bit of 0 and the bit `system`. The checksum covers all
-//! before it.
+//! Little-endian. `bounds` holds, from the low bits up: the lengths of `start` and `end` (15 bits
+//! each), a zero bit, and the `system` flag. The checksum covers all preceding bytes.
 
 use std::path::Path;
 
@@ -26,35 +26,36 @@ pub(super) const HEADER_BYTES_MIN: usize = HEADER_FIXED_BYTES + HEADER_END_BYTES
 pub(super) const HEADER_BYTES_MAX: usize = HEADER_BYTES_MIN + CONF_BYTES_MAX + 2 * KEY_BYTES_MAX;
 const HEADER_MAGIC: [u8; 8] = *b"ERAFTSNP";
 
-/// Drawn for each snapshot that is made: says whether two files are one.
+/// A random id that distinguishes snapshot files, even those with the same index and term.
 pub type SnapshotId = [u8; 16];
 
-/// What a snapshot is of.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Of the folder that it was made in.
+    /// The bootstrap id of the node that created the snapshot.
     pub founders: [u8; 16],
     /// The cluster's id.
     pub cluster: [u8; 16],
-    /// Of the group that it was made of; rows carry no group.
+    /// The group that the snapshot was taken from. Its rows do not contain the group id.
     pub group: u32,
     pub id: SnapshotId,
-    /// Of the last record that is in it.
+    /// The index of the last entry included.
     pub index: u64,
     pub term: u64,
-    /// That record's log time, ms.
+    /// The log time of that entry, in milliseconds.
     pub time: u64,
-    /// The last revision that any record up to there has taken.
+    /// The last revision assigned up to that entry.
     pub revision: u64,
-    /// What the next record's first revision may be.
+    /// The lowest revision that the next entry may use.
     pub next_revision: u64,
-    /// The membership as of that index; empty if none was saved.
+    /// The index of `conf`, the group's configuration at the snapshot. `conf` is empty if none was
+    /// saved.
     pub conf_index: u64,
     pub conf: Vec<u8>,
-    /// The group has the keys from `start` on that are less than `end`; empty: from the first, and to the last.
+    /// The key range `start..end`. An empty bound is unbounded.
     pub start: Vec<u8>,
     pub end: Vec<u8>,
-    /// Its rows are the cluster's own.
+    /// True if the rows are system keys rather than client data.
     pub system: bool,
 }
 
@@ -64,11 +65,12 @@ impl Header {
         HEADER_BYTES_MIN + text.next_multiple_of(8)
     }
 
-    /// Panics if `conf` is longer than CONF_BYTES_MAX, or a bound than a key.
+    /// Panics if `conf` is longer than `CONF_BYTES_MAX`, or a range bound is longer than
+    /// `KEY_BYTES_MAX`.
     pub(super) fn encode(&self) -> Vec<u8> {
         assert!(
             self.conf.len() <= CONF_BYTES_MAX,
-            "conf of {} bytes",
+            "conf is too large: {} bytes",
             self.conf.len()
         );
         assert!(self.start.len().max(self.end.len()) <= KEY_BYTES_MAX);
@@ -106,7 +108,8 @@ impl Header {
         out
     }
 
-    /// A whole header: what it says, the raw bytes of its largest chunk, and its checksum.
+    /// Decodes and verifies a whole header. Also returns the maximum uncompressed chunk size and
+    /// the header's checksum.
     pub(super) fn decode(bytes: &[u8], file: &Path) -> Result<(Header, usize, u32), SnapshotError> {
         let damaged = |(offset, what): Fault| SnapshotError::Damaged {
             file: file.to_path_buf(),
@@ -115,12 +118,12 @@ impl Header {
         };
         let length = header_length(bytes).map_err(damaged)?;
         if length != bytes.len() {
-            return Err(damaged((12, "its header has another length")));
+            return Err(damaged((12, "the header length does not match")));
         }
         let end = length - HEADER_END_BYTES;
         let checksum = get_u32(bytes, end);
         if crc32c::crc32c(&bytes[..end]) != checksum {
-            return Err(damaged((0, "its header does not verify")));
+            return Err(damaged((0, "header checksum mismatch")));
         }
         let found = get_u32(bytes, 8);
         if found != VERSION {
@@ -139,7 +142,7 @@ impl Header {
             part.map(<[u8]>::to_vec)
         });
         let [Some(conf), Some(start), Some(stop)] = parts.each_mut().map(Option::take) else {
-            return Err(damaged((0, "its header is malformed")));
+            return Err(damaged((0, "the header is malformed")));
         };
         let zeros = [rest, &bytes[end + 4..]];
         if rest.len() >= 8
@@ -148,7 +151,7 @@ impl Header {
             || start.len().max(stop.len()) > KEY_BYTES_MAX
             || !zeros.iter().all(|part| is_zero(part))
         {
-            return Err(damaged((0, "its header is malformed")));
+            return Err(damaged((0, "the header is malformed")));
         }
         let header = Header {
             founders: bytes[24..40].try_into().expect("16 bytes"),
@@ -166,7 +169,8 @@ impl Header {
             end: stop,
             system: keys >> 31 != 0,
         };
-        // Numbers of which one more, or the number itself, has to be a legal one elsewhere.
+        // The fields must be consistent, and each number must still be a safe JavaScript integer
+        // after an increment.
         let sane = header.index > 0
             && header.index < INTEGER_MAX
             && header.term < INTEGER_MAX
@@ -176,26 +180,27 @@ impl Header {
             && header.conf_index <= header.index
             && (header.end.is_empty() || header.start < header.end);
         if !sane {
-            return Err(damaged((72, "its header says what cannot be")));
+            return Err(damaged((72, "the header contains invalid values")));
         }
         Ok((header, chunk_bytes_max, checksum))
     }
 }
 
-/// JavaScript holds integers up to here exactly.
+/// The largest safe integer in JavaScript.
 const INTEGER_MAX: u64 = (1 << 53) - 1;
 
-/// The length of the header that begins with `bytes`, HEADER_BYTES_MIN of them or more: not verified, but bounded.
+/// Returns the length of the header that starts with `bytes`, which must have at least
+/// `HEADER_BYTES_MIN` bytes. Checks the length's range, but not the checksum.
 pub(super) fn header_length(bytes: &[u8]) -> Result<usize, Fault> {
     if bytes.len() < HEADER_BYTES_MIN {
-        return Err((bytes.len(), "it ends within its header"));
+        return Err((bytes.len(), "the header is truncated"));
     }
     if bytes[0..8] != HEADER_MAGIC {
-        return Err((0, "it does not begin as a snapshot does"));
+        return Err((0, "wrong magic number; not a snapshot"));
     }
     let length = get_u32(bytes, 12) as usize;
     if !(HEADER_BYTES_MIN..=HEADER_BYTES_MAX).contains(&length) || !length.is_multiple_of(8) {
-        return Err((12, "its header cannot have such a length"));
+        return Err((12, "the header length is invalid"));
     }
     Ok(length)
 }

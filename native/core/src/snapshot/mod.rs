@@ -1,12 +1,17 @@
-//! The state of one group at one index, as a file: for a member that lags, for a backup, for inspection.
+//! The snapshot file format: the state of one group at one index, used for lagging followers,
+//! backups and inspection.
 //!
-//! In:   facts and rows (`Encoder` for bytes, `Writer` for a file), or the parts of a file as they come from a disk or a peer (`Reader`, `Receiver`).
-//! Out:  a file that is complete, durable and verified under its own name, or nothing; its parts, each verified.
-//! Not:  where rows come from and go to (`store`), when a snapshot is made or installed (`engine`).
+//! Input: a header and rows (`Encoder` produces bytes, `Writer` a file), or parts from a disk or a
+//! peer (`Reader`, `Receiver`).
+//! Output: verified parts, and files that get their final name only once they are complete and
+//! durable.
+//! Out of scope: reading and writing rows (`store`), and deciding when to create or install a
+//! snapshot (`engine`).
 //! May import: `command` (its limits), `record`, `sys`.
 //!
-//! A file is a row of parts: part 0 is the header, then the chunks, and the last part is the trailer. Parts are what travels,
-//! and where a transfer goes on after a break. `docs/snapshot-format.md` has the bytes. Start at `header.rs`.
+//! A file is a sequence of *parts*: the header (part 0), the chunks of rows, and the trailer. A
+//! transfer sends one part at a time, and can resume at any part. `docs/snapshot-format.md`
+//! specifies the bytes. Start reading at `header.rs`.
 
 mod compress;
 mod encoder;

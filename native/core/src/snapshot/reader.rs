@@ -1,4 +1,4 @@
-//! A snapshot file, to be read by its parts.
+//! Reads a snapshot file part by part.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use super::rows::{Row, Rows};
 use super::verify::{Summary, Verifier};
 use crate::sys::{self, File, FileSystem, Open};
 
-/// A snapshot whose header and trailer are sound, and whose chunks follow each other as far as their heads say. Each part is
-/// verified when it is read; `check_next` goes through all of them.
+/// An open snapshot with a valid header and trailer and a consistent sequence of chunk headers. A
+/// chunk's contents are verified only when it is read.
 pub struct Reader {
     file: Arc<dyn File>,
     path: PathBuf,
     header: Header,
     raw_max: usize,
     summary: Summary,
-    /// Where each part begins, and where the last one ends.
+    /// The offset of each part, followed by the end offset of the last one.
     offsets: Vec<u64>,
     checking: Verifier,
     checked: usize,
@@ -26,7 +26,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads header, trailer, and the head of every chunk of a file with one snapshot.
+    /// Opens a file that holds exactly one snapshot. Reads the header, the trailer and each chunk's
+    /// header.
     ///
     /// Errors: `Damaged`, `Version`, `Io`.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
@@ -36,15 +37,15 @@ impl Reader {
             return Err(SnapshotError::Damaged {
                 file: path.to_path_buf(),
                 offset: reader.end(),
-                what: "more follows its trailer",
+                what: "extra data after the trailer",
             });
         }
         Ok(reader)
     }
 
-    /// The same of a backup: one snapshot behind the other, at least one.
+    /// Opens a backup file, which holds one or more concatenated snapshots.
     ///
-    /// Errors: as `open`.
+    /// Errors: the same as `open`.
     pub fn open_all(fs: &dyn FileSystem, path: &Path) -> Result<Vec<Reader>, SnapshotError> {
         let (file, length) = open(fs, path)?;
         let mut all = vec![Reader::begin(&file, path, 0, length)?];
@@ -99,7 +100,7 @@ impl Reader {
         &self.header
     }
 
-    /// What the trailer says.
+    /// Returns the totals from the trailer.
     pub fn summary(&self) -> Summary {
         self.summary
     }
@@ -108,24 +109,25 @@ impl Reader {
         &self.path
     }
 
-    /// Header, chunks and trailer.
+    /// Returns the number of parts, including the header and the trailer.
     pub fn parts(&self) -> u32 {
         self.offsets.len() as u32 - 1
     }
 
-    /// Of all parts.
+    /// Returns the total size of all parts.
     pub fn bytes(&self) -> u64 {
         self.end() - self.offsets[0]
     }
 
-    /// Where it ends in its file.
+    /// Returns the file offset at which the snapshot ends.
     fn end(&self) -> u64 {
         self.offsets[self.offsets.len() - 1]
     }
 
-    /// Appends part `number` to `out`, as it stands in the file, its checksum verified.
+    /// Verifies the checksum of part `number` and appends its stored bytes to `out`.
     ///
-    /// Errors: `Refused` for a number that is none, `Damaged`, `Io`; `out` is as before then.
+    /// Errors: `Rejected` if there is no such part, `Damaged`, `Io`. On an error `out` is
+    /// unchanged.
     pub fn read_part(&self, number: u32, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let start = out.len();
         let number = number as usize;
@@ -154,7 +156,7 @@ impl Reader {
     fn read_raw(&self, number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let Some(&[from, to]) = self.offsets.get(number..number + 2) else {
             return Err(SnapshotError::refused(format!(
-                "the snapshot has {} parts, and no part {number}",
+                "part {number} does not exist: the snapshot has {} parts",
                 self.parts()
             )));
         };
@@ -164,16 +166,17 @@ impl Reader {
             .map_err(SnapshotError::io("read", &self.path))
     }
 
-    /// Begins again with the first part.
+    /// Restarts `verify_next` at the first part.
     pub fn rewind(&mut self) {
         self.checking = Verifier::new(&self.path, self.offsets[0]);
         self.checked = 0;
         self.part = Vec::new();
     }
 
-    /// Reads and verifies all parts; `check` sees every row, and may refuse it. The snapshot is sound if this returns.
+    /// Reads and verifies the whole snapshot. A row for which `is_valid_row` returns false counts
+    /// as corruption.
     ///
-    /// Errors: as `check_next`.
+    /// Errors: the same as `verify_next`.
     pub fn check_all(
         &mut self,
         check: &mut dyn FnMut(Row<'_>) -> bool,
@@ -184,10 +187,10 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads and verifies the next part; `check` sees its rows, and may refuse them. True: that was the last one, and the whole
-    /// file is sound.
+    /// Reads and verifies the next part, and passes its rows to `is_valid_row`. Returns true if it
+    /// was the last part, which means that the whole snapshot is valid.
     ///
-    /// Errors: `Damaged`, `Io`. The next call tries the same part again.
+    /// Errors: `Damaged`, `Io`. The next call retries the same part.
     pub fn check_next(
         &mut self,
         check: &mut dyn FnMut(Row<'_>) -> bool,
@@ -203,7 +206,8 @@ impl Reader {
         Ok(self.checking.is_whole())
     }
 
-    /// The rows of the part that `check_next` has read; none if it was no chunk.
+    /// Returns the rows of the part that `verify_next` has just read. The header and the trailer
+    /// have no rows.
     pub fn rows(&self) -> Rows<'_> {
         match self.checked {
             0 | 1 => Rows::of(&[]),
@@ -217,11 +221,11 @@ fn open(fs: &dyn FileSystem, path: &Path) -> Result<(Arc<dyn File>, u64), Snapsh
     let file = fs
         .open(path, Open::Read)
         .map_err(SnapshotError::io("open", path))?;
-    let length = file.len().map_err(SnapshotError::io("measure", path))?;
+    let length = file.len().map_err(SnapshotError::io("stat", path))?;
     Ok((file, length))
 }
 
-/// A file whose parts are looked for.
+/// Finds the boundaries of the parts in a file.
 struct Scan<'a> {
     file: &'a dyn File,
     path: &'a Path,
@@ -229,7 +233,7 @@ struct Scan<'a> {
 }
 
 enum Found {
-    /// So many bytes long.
+    /// A chunk of this many bytes.
     Chunk(u64),
     Trailer(Trailer),
 }
@@ -243,7 +247,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Up to `bytes` of what stands at `offset`.
+    /// Reads up to `bytes` bytes at `offset`.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, SnapshotError> {
         let rest = self.length.saturating_sub(offset);
         let mut read = vec![0; rest.min(bytes as u64) as usize];
@@ -258,12 +262,12 @@ impl Scan<'_> {
             header_length(&begin).map_err(|(at, what)| self.damaged(from + at as u64, what))?;
         let header = self.read(from, length)?;
         if header.len() < length {
-            return Err(self.damaged(self.length, "it ends within its header"));
+            return Err(self.damaged(self.length, "the header is truncated"));
         }
         Ok(header)
     }
 
-    /// The part that begins at `offset`, and should be chunk `sequence` if it is one.
+    /// Identifies the part at `offset`. If it is a chunk, it must have the number `sequence`.
     fn next(&self, offset: u64, sequence: u32, raw_max: usize) -> Result<Found, SnapshotError> {
         let damaged = |(at, what): (usize, &'static str)| self.damaged(offset + at as u64, what);
         let head = self.read(offset, TRAILER_BYTES)?;
@@ -272,7 +276,7 @@ impl Scan<'_> {
             if trailer.chunks != sequence {
                 return Err(damaged((
                     8,
-                    "its trailer counts other chunks than there are",
+                    "the trailer's chunk count does not match the file",
                 )));
             }
             return Ok(Found::Trailer(trailer));
@@ -280,16 +284,16 @@ impl Scan<'_> {
         let chunk = ChunkHead::decode(&head, raw_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
-            return Err(damaged((4, "its chunks do not follow each other")));
+            return Err(damaged((4, "a chunk is out of sequence")));
         }
         if offset + bytes > self.length {
-            return Err(damaged((CHUNK_HEAD_BYTES, "it ends within a chunk")));
+            return Err(damaged((CHUNK_HEAD_BYTES, "a chunk is truncated")));
         }
         Ok(Found::Chunk(bytes))
     }
 }
 
-/// Reads all of a file with one snapshot; `check` sees every row. The file is sound if this returns.
+/// Reads and verifies a file that holds one snapshot, and passes every row to `is_valid_row`.
 ///
 /// Errors: `Damaged`, `Version`, `Io`.
 pub fn verify(

@@ -1,4 +1,5 @@
-//! Takes the parts of a snapshot as they come, verifies each before it is written, and goes on where it was interrupted.
+//! Receives a snapshot part by part. Each part is verified before it is written, and an interrupted
+//! transfer can be resumed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,22 +12,23 @@ use super::verify::Verifier;
 use super::writer::{append, publish, remove_if_there};
 use crate::sys::{self, File, FileSystem, Open};
 
-/// As in `writer.rs`.
+/// Maximum unsynced bytes. See `SYNC_BYTES` in `writer.rs`.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
-/// What the sender has announced.
+/// The sender's description of the snapshot that it is about to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
     pub index: u64,
     pub term: u64,
     pub id: SnapshotId,
-    /// Header and trailer included.
+    /// The number of parts, including the header and the trailer.
     pub parts: u32,
-    /// Of the whole file.
+    /// The size of the whole file.
     pub bytes: u64,
 }
 
-/// A snapshot that comes in. Its file keeps a temporary name until all of it is there, and stays when this is dropped.
+/// An incoming snapshot. Its file has a temporary name until it is complete, and is kept when the
+/// receiver is dropped.
 pub struct Receiver {
     announced: Received,
     file: Arc<dyn File>,
@@ -39,10 +41,10 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Goes on with the file `part_path` as far as it holds parts of the announced snapshot, or begins it anew. The
-    /// folder exists; the complete file will be `path`.
+    /// Opens or creates `partial_path`, keeping any parts of the announced snapshot that it already
+    /// holds. The complete file is renamed to `path`. The directory must exist.
     ///
-    /// Errors: `Refused` for an announcement that cannot be, `Full`, `Io`.
+    /// Errors: `Rejected` for an invalid announcement, `DiskFull`, `Io`.
     pub fn begin(
         fs: &dyn FileSystem,
         path: &Path,
@@ -54,7 +56,7 @@ impl Receiver {
             || announced.bytes > u64::from(announced.parts) * PART_BYTES_MAX as u64
         {
             return Err(SnapshotError::refused(
-                "no snapshot has so many parts or bytes",
+                "the announced part count or size of the snapshot is invalid",
             ));
         }
         let mut receiver = match fs.open(part_path, Open::Write) {
@@ -96,7 +98,8 @@ impl Receiver {
         &self.announced
     }
 
-    /// The number of the part that is wanted now; the number of parts when the file is complete and durable.
+    /// Returns the number of the next expected part. It equals the part count once the file is
+    /// complete and durable.
     pub fn next(&self) -> u32 {
         self.next
     }
@@ -109,10 +112,12 @@ impl Receiver {
         self.verifier.header()
     }
 
-    /// Takes part `number`, the one that is wanted. With the last one the file is completed: durable under its own name.
+    /// Verifies and writes part `number`, which must be the next expected one. After the last part,
+    /// the file is durable under its final name.
     ///
-    /// Errors: `Refused` for another number or another snapshot, `Damaged` for bytes that are not sound: nothing has changed
-    /// then. `Full` and `Io`: this is of no use any more; what was taken before stays, and `begin` goes on from there.
+    /// Errors: `Rejected` for a wrong number or a different snapshot, and `Damaged` for corrupt
+    /// bytes; both leave the receiver unchanged. After `DiskFull` or `Io` the receiver is unusable,
+    /// but `begin` can resume from the parts on disk.
     pub fn part(
         &mut self,
         fs: &dyn FileSystem,
@@ -122,7 +127,7 @@ impl Receiver {
     ) -> Result<(), SnapshotError> {
         if number != self.next || self.done {
             return Err(SnapshotError::refused(format!(
-                "part {number} of a snapshot came, and part {} is wanted",
+                "received snapshot part {number}, expected part {}",
                 self.next
             )));
         }
@@ -135,7 +140,8 @@ impl Receiver {
         self.sync_some()
     }
 
-    /// Verifies the next part against what is there and what was announced.
+    /// Verifies the next part against the earlier parts and the announcement, and advances
+    /// `next_part`.
     fn take(
         &mut self,
         part: &[u8],
@@ -151,7 +157,7 @@ impl Receiver {
         };
         if !fits || part.len() > PART_BYTES_MAX {
             return Err(SnapshotError::refused(
-                "a part of a snapshot has another length than was announced",
+                "the snapshot part's length does not match the announced size",
             ));
         }
         if self.next == 0 {
@@ -161,14 +167,14 @@ impl Receiver {
             } = self.announced;
             if (header.index, header.term, header.id) != (index, term, id) {
                 return Err(SnapshotError::refused(
-                    "the header of a snapshot is that of another one",
+                    "the snapshot header does not match the announcement",
                 ));
             }
         }
-        // A trailer in front of the last part, or a chunk in place of it.
+        // The last part, and only the last part, must be the trailer.
         if self.next > 0 && last != is_trailer(part) {
             return Err(SnapshotError::refused(
-                "a snapshot has another number of parts than was announced",
+                "the snapshot's part count does not match the announcement",
             ));
         }
         self.verifier.part(part, check)?;
@@ -176,21 +182,24 @@ impl Receiver {
         Ok(())
     }
 
-    /// Takes what the file holds already, up to the first byte that does not belong there; that and all behind it goes.
+    /// Accepts the valid parts that the file already holds, and truncates everything after them.
     ///
-    /// SAFETY: a part that was kept counts only if it is there, and stays.
-    /// Claim:   `next` never passes a part that the file does not hold, and a sync from here on saves all of them.
-    /// Why:     nothing is remembered across a restart: every part is read back and verified as if it came now. What a crash
-    ///          has torn or lost fails its checksum, and is asked for again. What is sound may be in the page cache alone, and
-    ///          taken for clean by the kernel after a sync that had failed, so it is written again, as it stands.
-    /// Rests:   `Verifier`; writing a sector with the bytes that it has cannot tear it.
-    /// Checked: tests/snapshot/receive.rs, where the power fails, or a sync does, at every operation.
+    /// SAFETY: a part from an earlier attempt counts only if it is intact and will become durable.
+    /// Claim:   `next_part` never passes a part that the file lacks, and the next sync persists all
+    ///          accepted parts.
+    /// Why:     no progress is remembered across a restart. Every part is read back and verified
+    ///          like a new one, so a torn or lost part fails its checksum and is requested again. A
+    ///          valid part may exist only in the page cache, where the kernel marks it clean after
+    ///          a failed sync, so it is written again unchanged.
+    /// Assumes: `Verifier`; rewriting a sector with identical bytes cannot tear it.
+    /// Tested:  tests/snapshot/receive.rs, with a power loss or a failed sync at every operation.
     fn resume(&mut self, check: &mut dyn FnMut(Row<'_>) -> bool) -> Result<(), SnapshotError> {
         let length = self
             .file
             .len()
-            .map_err(SnapshotError::io("measure", &self.part_path))?;
-        // Its length, too, may be one that the disk never got: changed there and back, it is written with what follows.
+            .map_err(SnapshotError::io("stat", &self.part_path))?;
+        // The file length may not be on disk either. Change it and change it back, so that the next
+        // sync persists it.
         for bytes in [length + 1, length] {
             self.set_len(bytes)?;
         }
@@ -212,10 +221,10 @@ impl Receiver {
 
     fn set_len(&self, bytes: u64) -> Result<(), SnapshotError> {
         let set = self.file.set_len(bytes);
-        set.map_err(SnapshotError::io("cut", &self.part_path))
+        set.map_err(SnapshotError::io("truncate", &self.part_path))
     }
 
-    /// The part at `offset`, if what stands there has the length of one. False: not.
+    /// Reads the part at `offset` into `part`. Returns false if no complete part starts there.
     fn read_kept(
         &self,
         offset: u64,
@@ -253,7 +262,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Gives the file up: it goes.
+    /// Cancels the transfer and deletes the partial file.
     pub fn abandon(self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
         remove_if_there(fs, &self.part_path)
     }

@@ -1,6 +1,7 @@
-//! The rows of a chunk: `| key length u32 | value length u32 | key | value |`, one behind the other, keys ascending.
+//! The row encoding within a chunk: a sequence of `| key length u32 | value length u32 | key |
+//! value |`, in ascending key order.
 //!
-//! A key is that of the store without the group: kind, slot, and what the kind says. A value is as in the store.
+//! Keys are the store's keys without the group's prefix. Values are stored unchanged.
 
 use super::format::get_u32;
 
@@ -9,7 +10,7 @@ const ROW_HEAD_BYTES: usize = 8;
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
 
-/// Bytes of a row in a chunk.
+/// Returns the encoded size of a row.
 pub(super) fn row_bytes(key: &[u8], value: &[u8]) -> usize {
     ROW_HEAD_BYTES + key.len() + value.len()
 }
@@ -21,7 +22,8 @@ pub(super) fn push_row(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// The rows of a raw chunk; None in place of one that reaches behind the end, then nothing.
+/// Iterates over the rows of an uncompressed chunk. A truncated row yields a `None` item and ends
+/// the iteration.
 pub struct Rows<'a>(&'a [u8]);
 
 impl<'a> Rows<'a> {

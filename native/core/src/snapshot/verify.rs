@@ -1,12 +1,16 @@
-//! Takes the parts of a snapshot in order, and says of each whether it is the one that belongs there.
+//! Verifies the parts of a snapshot in order.
 //!
-//! SAFETY: what is installed is what was made, all of it and nothing else.
-//! Claim:   a row of parts that ends here `whole` is, byte for byte, what one `Writer` wrote.
-//! Why:     every byte of a part is under its checksum or must be zero. Chunks count from 0, and the trailer has the number
-//!          of chunks and rows and a checksum over the checksums of the header and of every chunk, in order: a chunk
-//!          that is missing, comes twice, or is of another snapshot changes it.
-//! Rests:   CRC32C finds accidents; it does not keep out who can forge. Peers are let in by their certificates.
-//! Checked: tests/snapshot/format.rs, which flips every byte, cuts at every length, and swaps parts of two snapshots.
+//! SAFETY: an installed snapshot is exactly the snapshot that was created.
+//! Claim:   a sequence of parts for which `is_complete` returns true is identical to the output of
+//!          one `Writer`.
+//! Why:     every byte of a part is covered by its checksum or must be zero. Chunks are numbered
+//!          from 0. The trailer holds the chunk and row counts, and a checksum over the checksums
+//!          of the header and all chunks, in order. A missing, duplicated or foreign chunk changes
+//!          it.
+//! Assumes: corruption is accidental. CRC32C does not prevent forgery; peers are authenticated by
+//!          their certificates.
+//! Tested:  tests/snapshot/format.rs, which flips every byte, truncates at every length, and swaps
+//!          parts of two snapshots.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +20,7 @@ use super::format::{CHUNK_HEAD_BYTES, ChunkHead, Fault, Trailer, is_trailer};
 use super::header::Header;
 use super::rows::{Row, Rows};
 
-/// How much a snapshot holds.
+/// The totals of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub chunks: u32,
@@ -24,10 +28,10 @@ pub struct Summary {
     pub raw_bytes: u64,
 }
 
-/// A snapshot in the reading: what it has told so far.
+/// The verification state after the parts seen so far.
 pub(super) struct Verifier {
     file: PathBuf,
-    /// Where the next part begins.
+    /// The file offset of the next part.
     offset: u64,
     header: Option<(Header, usize)>,
     all: u32,
@@ -38,7 +42,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// `file`: for messages. `offset`: where the snapshot begins in it.
+    /// `file` is used in error messages. `offset` is the position of the snapshot in that file.
     pub fn new(file: &Path, offset: u64) -> Verifier {
         Verifier {
             file: file.to_path_buf(),
@@ -56,17 +60,18 @@ impl Verifier {
         self.header.as_ref().map(|(header, _)| header)
     }
 
-    /// The trailer was there, and agrees.
+    /// Returns true once the trailer has been verified.
     pub fn is_whole(&self) -> bool {
         self.whole
     }
 
-    /// Bytes of the parts so far.
+    /// Returns the file offset of the next part.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The next part, whole. On an error nothing has changed, and the right one may still come.
+    /// Verifies the next part. On an error the state is unchanged, so the correct part can still
+    /// follow.
     pub fn part(
         &mut self,
         part: &[u8],
@@ -82,7 +87,7 @@ impl Verifier {
         };
         let raw_max = *raw_max;
         let taken = if self.whole {
-            Err((0, "more follows its trailer"))
+            Err((0, "extra data after the trailer"))
         } else if is_trailer(part) {
             self.trailer(part)
         } else {
@@ -101,12 +106,12 @@ impl Verifier {
     ) -> Result<(), Fault> {
         let (head, checksum) = ChunkHead::open(part, raw_max)?;
         if head.sequence != self.seen.chunks {
-            return Err((4, "its chunks do not follow each other"));
+            return Err((4, "a chunk is out of sequence"));
         }
         let stored = &part[CHUNK_HEAD_BYTES..][..head.stored_length as usize];
         let raw_length = head.raw_length as usize;
         if head.rows == 0 || !decompress(head.compression, stored, raw_length, &mut self.raw) {
-            return Err((8, "a chunk cannot be unpacked"));
+            return Err((8, "a chunk cannot be decompressed"));
         }
         let last_key = check_rows(&self.raw, head.rows, &self.last_key, check)?;
         self.last_key.clear();
@@ -127,13 +132,13 @@ impl Verifier {
             all: self.all,
         };
         if trailer != expected {
-            return Err((8, "its trailer counts other chunks than there are"));
+            return Err((8, "the trailer does not match the chunks"));
         }
         self.whole = true;
         Ok(())
     }
 
-    /// The rows of the last chunk that was taken.
+    /// Returns the rows of the last verified chunk.
     pub fn rows(&self) -> Rows<'_> {
         Rows::of(&self.raw)
     }
@@ -147,7 +152,8 @@ impl Verifier {
     }
 }
 
-/// As many rows as the head says, keys ascending, all of them to the caller's taste. Returns the last key.
+/// Checks that there are `count` rows, that their keys ascend from `previous_key`, and that
+/// `is_valid_row` accepts them. Returns the last key.
 fn check_rows<'a>(
     raw: &'a [u8],
     count: u32,
@@ -165,7 +171,7 @@ fn check_rows<'a>(
         if !check((key, value)) {
             return Err((
                 CHUNK_HEAD_BYTES,
-                "a row of a chunk is none that a store can hold",
+                "a chunk contains an invalid row",
             ));
         }
         last = Some(key);

@@ -1,4 +1,4 @@
-//! Makes a snapshot file, row by row.
+//! Writes a snapshot file row by row.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use super::header::Header;
 use super::verify::Summary;
 use crate::sys::{self, File, FileSystem, Open};
 
-/// Written and not synced, at most: one large sync at the end would hold up the log's syncs on the same device.
+/// Maximum unsynced bytes. One large sync at the end would delay WAL syncs on the same device.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
-/// A snapshot in the making: under a temporary name until `finish`.
+/// A snapshot file that is being written. It has a temporary name until `finish`.
 pub struct Writer {
     file: Arc<dyn File>,
     part_path: PathBuf,
@@ -25,7 +25,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins `path` under the name `part_path`, in the same folder, which exists; an older one of that name goes.
+    /// Creates `temp_path`, replacing any existing file. `finish` renames it to `path`. Both must
+    /// be in the same existing directory.
     pub fn begin(
         fs: &dyn FileSystem,
         path: &Path,
@@ -56,14 +57,16 @@ impl Writer {
         }
     }
 
-    /// Adds a row; keys ascend. True: the chunk is full, and `end_chunk` is due before the next row.
+    /// Adds a row. Keys must be added in ascending order. Returns true if the chunk is full; call
+    /// `end_chunk` before the next row then.
     ///
-    /// Panics if the row is larger than a chunk may be, which no row within the limits is.
+    /// Panics if the row does not fit in a chunk, which cannot happen within the key and value size
+    /// limits.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> bool {
         self.encoder.row(key, value)
     }
 
-    /// Writes the rows since the last call as a chunk.
+    /// Writes the buffered rows as a chunk.
     pub fn end_chunk(&mut self) -> Result<(), SnapshotError> {
         let mut part = std::mem::take(&mut self.part);
         part.clear();
@@ -73,18 +76,22 @@ impl Writer {
         written
     }
 
-    /// Bytes of the file so far.
+    /// Returns the bytes written so far.
     pub fn bytes(&self) -> u64 {
         self.written
     }
 
-    /// Completes the file: durable under its own name when this returns. One that had the name before is replaced.
+    /// Completes the file and makes it durable under its final name, replacing any existing file.
     ///
-    /// SAFETY: a file named `.snap` is a whole snapshot.
-    /// Claim:   after a crash at any moment, `path` names nothing, what it named before, or all of this.
-    /// Why:     the bytes are synced before the name is given, and the name is synced before anybody is told.
-    /// Rests:   renaming is atomic (`sys`); a failed sync is never tried again: the file is given up.
-    /// Checked: tests/snapshot/crash_making.rs, tests/snapshot/receive.rs, at every file operation.
+    /// SAFETY: a file named `.snap` is a complete snapshot.
+    /// Claim:   after a crash at any time, `path` is missing, is the previous file, or is this
+    ///          complete file.
+    /// Why:     the data is synced before the rename, and the directory is synced before this
+    ///          returns.
+    /// Assumes: renames are atomic (`sys`); a failed sync is never retried, and the file is
+    ///          abandoned.
+    /// Tested:  tests/snapshot/crash_making.rs and tests/snapshot/receive.rs, at every file
+    ///          operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
         let mut rest = Vec::new();
         let written = self.encoder.finish(&mut rest);
@@ -93,7 +100,7 @@ impl Writer {
         Ok(written)
     }
 
-    /// Gives up: the temporary file goes. A folder that cannot even remove it is cleaned when it is opened again.
+    /// Deletes the temporary file. If that fails, the next start deletes it.
     pub fn abandon(self, fs: &dyn FileSystem) {
         let _ = fs.remove(&self.part_path);
     }
@@ -130,7 +137,7 @@ pub(super) fn publish(
     file.sync().map_err(SnapshotError::io("sync", from))?;
     fs.rename(from, to)
         .map_err(SnapshotError::io("rename", from))?;
-    let folder = to.parent().expect("a file has a folder");
+    let folder = to.parent().expect("a snapshot path has a parent directory");
     fs.sync_dir(folder)
         .map_err(SnapshotError::io("sync", folder))
 }
