@@ -1,13 +1,18 @@
-//! Log and store of a folder agree again, after whatever a crash has interrupted. Before that, nobody is told of any group.
+//! Startup reconciliation of the WAL and the store. Completes the snapshot installs, splits and
+//! replica removals that a crash interrupted, before any group is reported to the caller.
 //!
-//! SAFETY: a group that a split has made is never lost.
-//! Claim:   an opened folder has a state for every group whose log goes on from one.
-//! Why:     a crash may take the state of such a group, since RocksDB keeps no log, while the group's own log is on disk already. Both
-//!          states of a split are in one write, so the crash has taken the other group's as well, and that one's log still
-//!          has the split: logs are cut behind what is flushed alone, and a removal flushes first. The split was applied
-//!          here before, so it is committed, and so is everything in front of it: it is applied again.
-//! Rests:   `engine/upkeep.rs`, `store/removal.rs`; where nobody's log has such a record, `open` refuses the folder.
-//! Checked: tests/engine/split.rs, tests/engine/remove.rs: the power fails at every file operation.
+//! SAFETY: a group created by a split is never lost.
+//! Claim:   after opening, the store has state for every group whose log starts after a split.
+//! Why:     RocksDB runs without its own WAL, so a crash can lose the child's state although the
+//!          child's log is already durable. A split writes the parent's and the child's state
+//!          atomically, so the crash has also reverted the parent. The parent's log still contains
+//!          the split entry, because a log is compacted only up to the flushed index and a replica
+//!          removal flushes first. The split was applied here before, so it and all earlier entries
+//!          are committed, and it is safe to apply them again.
+//! Assumes: `engine/upkeep.rs` and `store/removal.rs` keep that order. If no log contains the split
+//!          entry, `open` rejects the data directory.
+//! Tested:  tests/engine/split.rs and tests/engine/remove.rs, with a power loss at every file
+//!          operation.
 
 use std::path::Path;
 
@@ -23,11 +28,11 @@ use crate::store::Store;
 use crate::sys::FileSystem;
 use crate::wal::{GroupState, Wal, WalError};
 
-/// An open log, and what it holds.
+/// An open WAL and the recovered log state of each group.
 pub(super) type Opened = (Wal, Vec<GroupState>);
 type Durable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError> + 'a;
 
-/// Opens the log, and completes what was interrupted. Blocks.
+/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks.
 pub(super) fn reach(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -54,17 +59,18 @@ pub(super) fn reach(
         for log in &logs {
             revived |= revive(store, &wal, &logs, log)?;
         }
-        store.take_births(); // they are among the groups that opening tells of
+        store.take_births(); // `open` reports these children with all other groups
         if !revived {
             return Ok((wal, logs));
         }
     }
 }
 
-/// The logs of replicas that were removed go. True: one has gone.
+/// Deletes the logs and snapshot files of removed replicas. Returns true if there were any.
 ///
-/// A group that has come back since has a state, or a vote alone. What else there is of one with a tombstone is of the
-/// removed replica: a damage has brought it back.
+/// A group that was created again after its removal has either state in the store or only a vote.
+/// If a tombstoned group has log entries but no state, the entries belong to the removed replica
+/// and have reappeared because of WAL corruption.
 fn finish_removals(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -93,8 +99,8 @@ fn finish_removals(
     Ok(!groups.is_empty())
 }
 
-/// Makes the state of a group again whose log begins behind a split, if it is gone. False: nothing was to be done, or nobody's log has
-/// the split.
+/// Rebuilds the lost state of a split child by replaying its parent's log. Returns false if the
+/// child already has state, or if no log contains the split entry.
 fn revive(
     store: &Store,
     wal: &Wal,
@@ -109,7 +115,8 @@ fn revive(
     let Some(parent) = logs.iter().find(|log| has_made(wal, log, lost)) else {
         return Ok(false);
     };
-    // It may have been made by a split itself: one that stands before this one, so that this comes to an end.
+    // The parent may itself be the child of an earlier split. The recursion ends because each step
+    // moves to an earlier split.
     if !has_state(parent) && !revive(store, wal, logs, parent)? {
         return Ok(false);
     }
@@ -117,7 +124,7 @@ fn revive(
     Ok(has_state(lost))
 }
 
-/// Whether the log holds the split behind which the other one begins.
+/// Returns true if `parent`'s log contains the split entry after which `child`'s log starts.
 fn has_made(wal: &Wal, log: &GroupState, other: &GroupState) -> bool {
     let index = other.compacted_index;
     if index <= log.compacted_index || index > log.last_index {
@@ -140,11 +147,11 @@ fn interrupted(dir: &Path, error: &EngineError) -> EngineError {
     EngineError::told(
         error.code,
         &format!(
-            "cannot open {}: a snapshot was being installed, or a group split or removed, and that cannot be completed",
+            "cannot open {}: failed to complete an interrupted snapshot install, split or replica removal",
             dir.display()
         ),
         &error.message,
-        "check the device and free space, then open again",
-        "the new state is complete, and nothing is served before the log follows it",
+        "check the disk and its free space, then start again",
+        "no data was lost; the operation resumes at the next start",
     )
 }

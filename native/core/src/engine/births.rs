@@ -1,4 +1,5 @@
-//! Groups that splits have made here: their logs begin behind the split, and the host is told.
+//! Finishes splits that the store has applied: starts each child's log after the split entry, and
+//! reports the child to the multi-Raft layer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,32 +18,35 @@ pub(crate) struct Births {
 }
 
 impl Births {
-    /// Those that nobody has taken.
+    /// Takes the children that have not been reported yet.
     pub fn take(&self) -> Vec<Birth> {
         std::mem::take(&mut self.untold.lock())
     }
 }
 
-/// Whether the store has a group that nobody has taken. The store shows a split a moment before `publish` runs: whoever has seen the
-/// shorter range of the old group, and asks then, hears of the new one.
+/// Returns true if a split has created a child that has not been reported yet. This includes
+/// children that are still with the store, which exposes a split just before `publish_children`
+/// runs. A caller that has seen the parent's shortened range therefore always learns of the child.
 pub(super) fn are_untold(core: &Core) -> bool {
     let untold = core.births.untold.lock();
     !untold.is_empty() || core.store.has_births()
 }
 
-/// Takes over what the store has made. To be called after each write, before the old group counts as applied: whoever sees that finds
-/// the new one.
+/// Takes the new split children from the store and starts their logs. Call it after each store
+/// write and before advancing the parent's applied index, so that a thread that sees that index
+/// also finds the child.
 ///
-/// The log may have its base on disk some time later. Everything that is submitted for the group stands behind it; and
-/// a crash before that finds the base noted in the store.
+/// The child's log base may become durable later. This is safe because later submissions for the
+/// child are ordered after it, and the store keeps a copy of the base for crash recovery.
 pub(super) fn publish(core: &Core) -> Result<(), EngineError> {
-    // Held throughout: for `are_untold`, a birth is with the store or here.
+    // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
+    // store or in this list.
     let mut untold = core.births.untold.lock();
     for birth in core.store.take_births() {
         let begun = begin_log(core, &birth);
         let overtaken = core.store.applied(birth.group).index > birth.applied.index;
         match begun {
-            // A snapshot was installed meanwhile; or the replica was removed again.
+            // The child has since installed a snapshot or been removed.
             Err(WalError::Invalid { .. }) if overtaken => continue,
             Err(WalError::Closed) => return Err(EngineError::closed()),
             Err(error) => return Err(failed(&birth, &error)),
@@ -70,7 +74,7 @@ fn begin_log(core: &Core, birth: &Birth) -> Result<(), WalError> {
     } = birth;
     let base = LogBase::behind(applied, (applied.index, conf.clone()));
     submit_base(&core.wal, *group, &base)?;
-    // A replica that had no state may have voted already. What it has promised stays.
+    // The child's replica may have voted before it had any state. Never overwrite that vote.
     let known = core.wal.durable_group(*group).unwrap_or_default();
     if known.hard_state.term < applied.term {
         let state = HardState {
@@ -83,7 +87,7 @@ fn begin_log(core: &Core, birth: &Birth) -> Result<(), WalError> {
             ..Batch::default()
         });
         match submitted {
-            Err(WalError::Invalid { .. }) => {} // a newer one is on its way
+            Err(WalError::Invalid { .. }) => {} // a newer hard state is already queued
             submitted => drop(submitted?),
         }
     }
@@ -94,11 +98,11 @@ fn failed(birth: &Birth, error: &WalError) -> EngineError {
     EngineError::told(
         ErrorCode::Failed,
         &format!(
-            "the log of group {}, which a split has made, cannot begin, and this replica has stopped",
+            "cannot start the log of group {}, created by a split; this node has stopped",
             birth.group
         ),
         &error.to_string(),
-        "check the disk, then start the replica again: opening the folder goes on with it",
-        "no confirmed write was lost",
+        "check the disk, then restart the node; the split resumes at startup",
+        "no acknowledged write was lost",
     )
 }

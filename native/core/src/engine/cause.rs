@@ -8,13 +8,13 @@ use std::path::PathBuf;
 pub enum Cause {
     /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be this process.
     Locked { pid: Option<u32> },
-    /// The data directory belongs to replica `found`.
+    /// The data directory belongs to node `found`.
     WrongReplica { found: u32, expected: u32 },
     /// The data directory belongs to another cluster.
     WrongCluster,
     /// The subdirectory has files, but the identity file is missing.
     IdentityMissing { subdirectory: &'static str },
-    /// The replica has taken part in a cluster, but has no log files.
+    /// The node has taken part in a cluster, but has no log files.
     LogMissing,
     /// The store has a group that the log does not have.
     GroupMissingFromLog,

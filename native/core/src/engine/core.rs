@@ -1,4 +1,5 @@
-//! What all threads of one engine share: log, store, groups, and the one failure that ends it.
+//! The state that all threads of an engine share: the WAL, the store, the groups, the work queues
+//! and the first fatal error.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,27 +29,31 @@ use crate::store::{Applied, Store, StoreError};
 use crate::sys::FileSystem;
 use crate::wal::{Wal, WalError};
 
-/// One group, as the engine follows it.
+/// The engine's view of one group: how far its log is durable, executed and applied.
 pub(crate) struct Group {
     pub id: u32,
-    /// In the store's memory, or written: what follows is evaluated upon it.
+    /// The last index executed, whether or not it has been written to RocksDB.
     pub evaluated: AtomicU64,
-    /// The last record whose results were given out.
+    /// The last index whose results were queued for the caller.
     pub answered: AtomicU64,
-    /// Really applied, which is written: what a read may count on.
+    /// The last index written to RocksDB, and so visible to reads.
     pub applied: AtomicU64,
     pub revision: AtomicU64,
-    /// What the owner of the log allows to be forgotten; done as far as the store has flushed.
+    /// The index up to which the caller allows log compaction. Compaction is also limited by the
+    /// store's flushed index.
     pub truncatable: AtomicU64,
     durable: Mutex<DurableTail>,
-    /// Index and ConfState, ascending: the latest one that is applied, and those that may be ahead of it.
+    /// (index, ConfState) pairs in ascending order: the latest applied configuration, followed by
+    /// those not yet applied.
     confs: Mutex<Vec<(u64, Vec<u8>)>>,
 }
 
-/// Memberships that are saved and not applied yet, at most: a change waits for the one before it.
+/// Maximum number of configurations kept per group. Few are needed, because each membership change
+/// waits for the previous one.
 const CONFS_MAX: usize = 16;
 
-/// Which index is on disk, from the tickets of what was submitted.
+/// Derives a group's durable index from WAL sequence numbers. `in_flight` holds (WAL sequence
+/// number, last index) for each submission not yet known to be durable.
 #[derive(Default)]
 struct DurableTail {
     index: u64,
@@ -72,7 +77,7 @@ impl Group {
         }
     }
 
-    /// Notes a membership. One of the same index replaces the one before.
+    /// Records a configuration, replacing any at the same or a higher index.
     pub fn note_conf(&self, index: u64, conf: Vec<u8>) {
         let applied = self.applied.load(Ordering::Acquire);
         let mut confs = self.confs.lock();
@@ -83,13 +88,14 @@ impl Group {
         }
     }
 
-    /// The latest membership up to `index`.
+    /// Returns the latest configuration at or before `index`.
     pub fn conf_at(&self, index: u64) -> Option<(u64, Vec<u8>)> {
         let confs = self.confs.lock();
         confs.iter().rfind(|(of, _)| *of <= index).cloned()
     }
 
-    /// A snapshot has taken the place of everything; behind it the log holds entries up to `last`, or none.
+    /// Resets the group to the state of an installed snapshot or a split. `last` is the last index
+    /// that remains in the log.
     pub fn installed(&self, applied: &Applied, conf: Option<(u64, Vec<u8>)>, last: u64) {
         {
             let mut tail = self.durable.lock();
@@ -101,7 +107,7 @@ impl Group {
         }
         {
             let mut confs = self.confs.lock();
-            // Those of entries behind it stay with the entries.
+            // Keep the configurations of the entries that remain after the snapshot.
             confs.retain(|(of, _)| *of > applied.index && *of <= last);
             confs.extend(conf);
             confs.sort_by_key(|(of, _)| *of);
@@ -116,7 +122,7 @@ impl Group {
         self.durable.lock().underway.push_back((ticket, last_index));
     }
 
-    /// The last index on disk, given that every ticket up to `durable` is.
+    /// Returns the last durable index, given that all submissions up to `durable_seq` are durable.
     pub fn durable_index(&self, durable: u64) -> u64 {
         let mut tail = self.durable.lock();
         while let Some(&(ticket, index)) = tail.underway.front()
@@ -129,7 +135,8 @@ impl Group {
     }
 }
 
-/// Everybody who wants to be woken. The log has it before the engine exists.
+/// The completion queues of all handles, for broadcasting wake-ups. Separate from `Core`, because
+/// the WAL needs it before the core exists.
 #[derive(Default)]
 pub(crate) struct Listeners(RwLock<Vec<Weak<Queues>>>);
 
@@ -153,7 +160,7 @@ impl Listeners {
     }
 }
 
-/// Milliseconds and microseconds for the life of views and the latency of syncs: real, or the simulator's.
+/// The real or simulated clock for read snapshot expiry and sync latency.
 #[derive(Clone)]
 pub(crate) enum Clock {
     Real(Instant),
@@ -186,12 +193,12 @@ pub(crate) struct Core {
     pub clock: Clock,
     pub identity: Mutex<Identity>,
     pub openings: Mutex<Openings>,
-    /// Groups to which the doubt among the openings applies: all, until each has everything back.
+    /// The groups that are not yet repaired after a suspected rollback of the data directory.
     pub doubted: Mutex<BTreeSet<u32>>,
     pub place: Place,
-    /// Bytes of the reserve, as it stands.
+    /// The current size of the reserve file.
     pub reserved: AtomicU64,
-    /// There was no space for as much as there should be.
+    /// True if the disk has too little space for the reserve file's target size.
     pub reserve_short: AtomicBool,
     pub groups: RwLock<FxHashMap<u32, Arc<Group>>>,
     pub births: Births,
@@ -201,13 +208,15 @@ pub(crate) struct Core {
     pub upkeep: Upkeep,
     pub snapshots: Snapshots,
     pub removed: Stopping,
-    /// The store cannot write for want of space: apply waits and tries again. Set by `set_store_full`.
+    /// True while the store cannot write because the disk is full; apply retries. Set by
+    /// `set_store_full`.
     pub store_full: AtomicBool,
     pub stopping: AtomicBool,
     failure: OnceLock<EngineError>,
     pub wal: Wal,
     pub store: Store,
-    /// The last field: the folder is let go only after log and store are closed.
+    /// Must be the last field, so that the directory is unlocked only after the WAL and the store
+    /// are closed.
     _lock: FolderLock,
 }
 
@@ -255,7 +264,7 @@ impl Core {
         }
     }
 
-    /// The group, made from nothing when it is new.
+    /// Returns the group, creating an empty one if it does not exist.
     pub fn group(&self, id: u32) -> Arc<Group> {
         if let Some(group) = self.groups.read().get(&id) {
             return group.clone();
@@ -267,8 +276,8 @@ impl Core {
             .clone()
     }
 
-    /// The group holds everything again that it may have promised, or is gone. With the last of them the doubt about this folder ends,
-    /// durably.
+    /// Records that the group has been repaired or removed. When no unrepaired group remains,
+    /// durably clears the rollback suspicion.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL
     pub fn trust(&self, group: u32) -> Result<(), EngineError> {
@@ -284,20 +293,21 @@ impl Core {
         Ok(())
     }
 
-    /// Whether the store lacks space: then the log gives it what it holds in advance.
+    /// Records whether the store is out of disk space. While it is, the WAL releases its
+    /// preallocated space.
     pub fn set_store_full(&self, full: bool) {
         if self.store_full.swap(full, Ordering::Relaxed) != full {
             self.wal.yield_space(full);
         }
     }
 
-    /// Ends the engine: nothing is accepted or answered any more. The first reason stays.
+    /// Stops the engine with a fatal error. Only the first error is kept.
     pub fn fail(&self, error: EngineError) {
-        let _ = self.failure.set(error); // a second failure is a consequence of the first
+        let _ = self.failure.set(error); // later errors are consequences of the first
         self.wake_everybody();
     }
 
-    /// Why the engine has failed, if it has. A failed log fails the engine.
+    /// Returns the engine's fatal error, if any. A WAL failure also fails the engine.
     pub fn failure(&self) -> Option<&EngineError> {
         if self.failure.get().is_none()
             && let Some(error) = self.wal.failure()
@@ -307,13 +317,13 @@ impl Core {
         self.failure.get()
     }
 
-    /// @throws ERAFT_FAILED once the engine has failed, whatever the reason
+    /// @throws ERAFT_FAILED once the engine has failed, regardless of the original error code
     pub fn check(&self) -> Result<(), EngineError> {
         let failed = |error: &EngineError| EngineError::new(ErrorCode::Failed, &*error.message);
         self.failure().map_or(Ok(()), |error| Err(failed(error)))
     }
 
-    /// Should threads give up? True while closing and after a failure.
+    /// Returns true if the threads should exit, because the engine is closing or has failed.
     pub fn stopped(&self) -> bool {
         self.stopping.load(Ordering::SeqCst) || self.failure.get().is_some()
     }
@@ -335,15 +345,15 @@ impl Core {
         });
     }
 
-    /// Runs `work`; a panic in it ends the engine instead of the process.
+    /// Runs `work`. A panic fails the engine instead of the process.
     pub fn guard<R>(&self, who: &str, work: impl FnOnce() -> R) -> Result<R, EngineError> {
         caught(work).map_err(|panic| {
             let error = EngineError::told(
                 ErrorCode::Failed,
-                &format!("a bug in {who} stopped this replica"),
+                &format!("internal error in {who}; this node has stopped"),
                 &panic,
-                "report this text as a bug, then start the replica again",
-                "no confirmed write was lost",
+                "report this message as a bug, then restart the node",
+                "no acknowledged write was lost",
             );
             self.fail(error.clone());
             error
@@ -359,19 +369,19 @@ fn log_failed(error: &WalError) -> EngineError {
             ..
         }
     ) {
-        return place::gone("a file of the log", &error.to_string());
+        return place::gone("a log file", &error.to_string());
     }
     EngineError::told(
         ErrorCode::Failed,
-        "the log cannot be written, and this replica has stopped",
+        "cannot write the log; this node has stopped",
         &error.to_string(),
-        "check the disk, then start the replica again",
-        "no confirmed write was lost",
+        "check the disk, then restart the node",
+        "no acknowledged write was lost",
     )
     .with_cause(Cause::LogWriteFailed)
 }
 
-/// A store's refusal of a request, for the one who asked.
+/// Converts a store error into the error that the caller receives.
 pub(crate) fn store_error(error: &StoreError) -> EngineError {
     EngineError::new(ErrorCode::from_wire(error.wire()), error.to_string())
 }

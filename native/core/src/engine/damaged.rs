@@ -1,17 +1,21 @@
-//! A folder whose log was damaged, opened for repair: log and store belong together again, and it is said what is missing.
+//! Makes a corrupt log consistent with the store again, when a data directory is opened for log
+//! repair.
 //!
-//! SAFETY: what is applied is never asked for twice, nor taken from the log that was left.
-//! Claim:   after opening, compacted <= applied <= last, as of any replica, and every entry of the log follows the one before.
-//! Why:     the store holds committed entries alone. If they go beyond what is left of the log, then the log begins anew
-//!          behind them, durably, before anybody sees it; what was left is a part of them. So it does if what is left has
-//!          another entry where they end: one that was replaced before it was committed, by a frame behind the damage. A log
-//!          with the same entry there agrees with them on all before (Raft's Log Matching). Where that entry is the log's last
-//!          and only its number is left, time and revision are of a log that had gone on: it begins anew as well.
-//!          The term of what is applied was this replica's, whatever is left to tell so: it is noted again. A vote in it is lost,
-//!          and the host asks the others before it gives one.
-//! Rests:   `Wal::rebase`; a host that takes `Damaged` for what it is, and neither votes nor acknowledges before it has
-//!          everything back.
-//! Checked: tests/engine/repair.rs.
+//! SAFETY: applied entries are never requested again, and never replaced by entries from the
+//! salvaged log.
+//! Claim:   after opening, compacted <= applied <= last index, and the log is contiguous.
+//! Why:     the store contains only committed entries. If the salvaged log has the same term at the
+//!          store's flushed index, it agrees with the store on all earlier entries (Raft's Log
+//!          Matching property). The log is restarted after that index, durably and before it is
+//!          used, in three cases. (1) The log ends before that index. (2) It has a different term
+//!          there: an uncommitted entry whose replacement was lost in the corruption. (3) It ends
+//!          at that index, but its last time and revision come from later, lost entries. The node
+//!          must have seen the term of the applied entry, so the hard state is raised to that term.
+//!          A vote in that term is lost; the multi-Raft layer consults its peers before it votes
+//!          again.
+//! Assumes: `Wal::rebase`; a replica that is reported as damaged neither votes nor acknowledges
+//!          until it is repaired.
+//! Tested:  tests/engine/repair.rs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,8 +25,8 @@ use super::error::EngineError;
 use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
-/// Has the log of a damaged group begin behind what the store has flushed, where that is more than is left of the log, or
-/// not the same. Returns those groups. Blocks.
+/// Restarts each damaged log after the store's flushed index, if the salvaged log does not match
+/// the store there. Returns the groups whose log lacked the flushed entry. Blocks.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn begin_behind_store(
@@ -70,7 +74,8 @@ pub(super) fn begin_behind_store(
     Ok(ahead)
 }
 
-/// Of the entry at `index`; None: it is gone, or not there.
+/// Returns the term of the entry at `index`, or `None` if it is compacted or beyond the end of the
+/// log.
 fn term_at(log: &GroupState, index: u64) -> Option<u64> {
     if index == log.compacted_index {
         return Some(log.compacted_term);
@@ -85,11 +90,11 @@ fn failed(dir: &Path, error: &EngineError) -> EngineError {
     EngineError::told(
         error.code,
         &format!(
-            "the damaged folder {} cannot be put in order",
+            "cannot prepare the damaged data directory {} for repair",
             dir.display()
         ),
         &error.message,
-        "check space and device, then open it again",
-        "what was damaged is set aside, and nothing is lost by this attempt",
+        "check the disk and its free space, then start again",
+        "the damaged files were set aside, and this attempt lost no data",
     )
 }

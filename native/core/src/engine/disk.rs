@@ -1,4 +1,5 @@
-//! In-memory disks by name: what a simulated replica leaves behind when it crashes, and finds when it comes back.
+//! Named in-memory disks for tests and the simulator. A disk outlives its engine, so a simulated
+//! node can crash and restart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use super::openings::Openings;
 use crate::store::MemoryDisk;
 use crate::sys::MemoryFileSystem;
 
-/// One disk: the log's files, and the store's.
+/// One disk. `store` holds RocksDB's files, and `files` holds all others, including the WAL.
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub files: Arc<MemoryFileSystem>,
@@ -22,7 +23,7 @@ pub(crate) struct Disk {
 
 static DISKS: Mutex<BTreeMap<String, Disk>> = Mutex::new(BTreeMap::new());
 
-/// The disk of this name; an empty one when it is new.
+/// Returns the named disk, creating an empty one if it does not exist.
 pub(crate) fn disk(name: &str) -> Result<Disk, EngineError> {
     let mut disks = DISKS.lock();
     if let Some(disk) = disks.get(name) {
@@ -37,24 +38,24 @@ pub(crate) fn disk(name: &str) -> Result<Disk, EngineError> {
     Ok(disk)
 }
 
-/// Puts other files on the disk: what a crash left of the old ones.
+/// Replaces the disk's files with those that survived a simulated crash.
 pub(crate) fn replace(name: &str, files: MemoryFileSystem) {
     if let Some(disk) = DISKS.lock().get_mut(name) {
         disk.files = Arc::new(files);
     }
 }
 
-/// The log's files on the disk of this name, for those who count operations or choose faults.
+/// Returns the disk's file system, so that tests can count operations and inject faults.
 pub fn memory_files(name: &str) -> Result<Arc<MemoryFileSystem>, EngineError> {
     Ok(disk(name)?.files)
 }
 
-/// The store's files on the disk of this name, for those who choose faults.
+/// Returns the disk's RocksDB files, so that tests can inject faults.
 pub fn memory_store(name: &str) -> Result<MemoryDisk, EngineError> {
     Ok(disk(name)?.store)
 }
 
-/// Limits the bytes of the log's files on a disk, and as many for the store's tables. None: unlimited.
+/// Limits the disk's file system and its RocksDB tables to `bytes` each. `None` removes the limit.
 pub fn limit_memory(name: &str, bytes: Option<u64>) -> Result<(), EngineError> {
     let disk = disk(name)?;
     disk.files.set_capacity(bytes);
@@ -62,29 +63,30 @@ pub fn limit_memory(name: &str, bytes: Option<u64>) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Stores that are opened on the disk of this name from now on keep so many sessions of a group, instead of `SESSIONS_MAX`.
+/// Overrides `SESSIONS_MAX`, the sessions kept per group, for stores that are later opened on the
+/// disk.
 pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineError> {
     disk(name)?.store.set_sessions_max(sessions);
     Ok(())
 }
 
-/// The power fails while no engine has the disk open: during an opening that did not succeed.
+/// Simulates a power loss on a disk that no engine has open, such as after a failed `open`.
 pub fn crash_memory(name: &str, seed: u64) -> Result<(), EngineError> {
     let crashed = disk(name)?.files.crash(seed);
     replace(name, crashed);
     Ok(())
 }
 
-/// Copies a disk that holds a data folder to a new one, as somebody copies the folder of a replica that is down.
+/// Copies a disk, as an operator might copy the data directory of a stopped node.
 ///
-/// @throws ERAFT_DATA_LOCKED while somebody has it open, ERAFT_DATA_MISSING when there is no data folder on it
+/// @throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data directory
 pub fn copy_memory(from: &str, to: &str) -> Result<(), EngineError> {
     let Disk { files, store } = disk(from)?;
     let dir = folder_on(from, &files)?;
     if files.is_locked() {
         return Err(EngineError::new(
             ErrorCode::DataLocked,
-            format!("the disk '{from}' is open, and is copied only while it is not"),
+            format!("cannot copy the disk '{from}' while it is open"),
         ));
     }
     let store = store.copy(&dir.join(STORE_FOLDER));
@@ -96,11 +98,11 @@ pub fn copy_memory(from: &str, to: &str) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// What the data folder on a disk says of other replicas, as the next opening would find it.
+/// Returns the membership record that is persisted on the disk.
 ///
-/// @throws ERAFT_DATA_MISSING when there is no data folder on it
+/// @throws ERAFT_DATA_MISSING if the disk has no data directory
 pub fn memory_notes(name: &str) -> Result<Vec<u8>, EngineError> {
-    let files = disk(name)?.files.copy(); // so that looking counts as no operation
+    let files = disk(name)?.files.copy(); // a copy, so reads are not counted as operations
     let dir = folder_on(name, &files)?;
     Ok(Openings::read(&files, &dir)?.notes)
 }
@@ -112,12 +114,12 @@ fn folder_on(name: &str, files: &MemoryFileSystem) -> Result<PathBuf, EngineErro
     dir.map(Path::to_path_buf).ok_or_else(|| {
         EngineError::new(
             ErrorCode::DataMissing,
-            format!("there is no data folder on the disk '{name}'"),
+            format!("the disk '{name}' has no data directory"),
         )
     })
 }
 
-/// Forgets a disk and what is on it.
+/// Deletes the disk and its contents.
 pub fn forget_memory(name: &str) {
     DISKS.lock().remove(name);
 }

@@ -1,14 +1,13 @@
-//! Waiting for the log's disk while a folder is opened: its thread works, or is stepped here.
+//! Blocking wait for WAL durability, used only while a data directory is being opened.
 
 use std::time::Duration;
 
 use super::error::{EngineError, ErrorCode};
 use crate::wal::{Wal, WalError};
 
-/// How often to look whether the log's thread is done.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
-/// Blocks until what was submitted is on disk.
+/// Blocks until the submission is durable. In stepped mode, drives the WAL on the calling thread.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn await_durable(
@@ -22,13 +21,13 @@ pub(super) fn await_durable(
             return Err(EngineError::new(ErrorCode::Io, error.to_string()));
         }
         if wal.progress().disk_full {
-            let why = "there is no space for the log";
+            let why = "no disk space left for the log";
             return Err(EngineError::new(ErrorCode::DiskFull, why));
         }
         if !stepped {
             std::thread::sleep(LOOK_AGAIN);
         } else if !wal.step() && wal.failure().is_none() && !wal.progress().disk_full {
-            return Err(EngineError::new(ErrorCode::Failed, "the log stands still"));
+            return Err(EngineError::new(ErrorCode::Failed, "the log is making no progress"));
         }
     }
     Ok(())

@@ -1,10 +1,11 @@
-//! What an engine refuses or fails with: a code that TypeScript knows, and a text that a person can act on.
+//! Engine errors: a code shared with TypeScript, and a message for the operator.
 
 use std::fmt;
 
 use super::cause::Cause;
 
-/// The codes of `ts/base/errors.ts` that native code answers with. `wire` is the number there; a test compares both tables.
+/// The codes of `ts/base/errors.ts` that native code returns. The discriminants are the wire
+/// numbers; a test checks that both tables agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum ErrorCode {
@@ -62,12 +63,12 @@ impl ErrorCode {
         ErrorCode::DataMissing,
     ];
 
-    /// The number on the wire.
+    /// Returns the code's wire number.
     pub fn wire(self) -> u16 {
         self as u16
     }
 
-    /// The code with this number; `Failed` for one that this list does not have.
+    /// Returns the code with this wire number, or `Failed` if the number is unknown.
     pub fn from_wire(wire: u16) -> ErrorCode {
         ErrorCode::ALL
             .into_iter()
@@ -75,7 +76,7 @@ impl ErrorCode {
             .unwrap_or(ErrorCode::Failed)
     }
 
-    /// The name that users see.
+    /// Returns the name that users see.
     pub fn name(self) -> &'static str {
         match self {
             ErrorCode::Overloaded => "ERAFT_OVERLOADED",
@@ -112,7 +113,7 @@ impl AsRef<str> for ErrorCode {
     }
 }
 
-/// A code, and a message of the form: what, then `why:`, `do:` where there is something to do, and what was touched.
+/// An error code and a message. Operator-facing messages have the form that `detailed` builds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineError {
     pub code: ErrorCode,
@@ -137,7 +138,8 @@ impl EngineError {
         }
     }
 
-    /// The four parts of a message that a person reads: see `docs/errors.md`.
+    /// Builds a four-part message: the failure, its cause, the next step, and the effect on the
+    /// data. See `docs/errors.md`.
     pub fn told(
         code: ErrorCode,
         what: &str,
@@ -153,7 +155,7 @@ impl EngineError {
     }
 
     pub fn closed() -> EngineError {
-        EngineError::new(ErrorCode::Closed, "the storage is closed")
+        EngineError::new(ErrorCode::Closed, "the storage engine is closed")
     }
 
     pub fn bad_request(message: impl Into<String>) -> EngineError {

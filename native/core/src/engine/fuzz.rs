@@ -1,4 +1,4 @@
-//! Fuzzers of the small files of a data folder, and of names.
+//! Fuzzers for the data directory's small metadata files, ids and snapshot file names.
 //!
 //! Reaches: identity.rs openings.rs
 

@@ -1,4 +1,4 @@
-//! Whose a data folder is: read from it, or drawn and written into an empty one.
+//! Startup checks of a data directory's identity. An empty directory receives a new identity.
 
 use std::io;
 use std::path::Path;
@@ -14,12 +14,13 @@ use super::place;
 use super::restore::{self, RESTORING_FILE};
 use crate::sys::FileSystem;
 
-/// Has a replica ever begun here?
+/// Returns true if a node has ever been started in `dir`.
 pub(super) fn is_ours(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     has_file(fs, dir, IDENTITY_FILE)
 }
 
-/// A replica that has others says which opening this is: durable before it says anything else.
+/// Durably records a new incarnation, if incarnations are tracked. This must happen before the node
+/// sends any message.
 pub(super) fn note_opening(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -36,7 +37,7 @@ pub(super) fn note_opening(
     Ok(openings)
 }
 
-/// The folder's identity: checked, or drawn and written into an empty folder.
+/// Reads and validates the directory's identity, or creates one if the directory is empty.
 pub(super) fn identify(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -51,7 +52,7 @@ pub(super) fn identify(
             return Err(lost(
                 dir,
                 Cause::LogMissing,
-                "its log is gone, and with it the votes and entries that this replica has promised to keep",
+                "the log is missing, including the votes and entries that this node has acknowledged",
             ));
         }
         return Ok(identity);
@@ -60,7 +61,7 @@ pub(super) fn identify(
         return Err(lost(
             dir,
             Cause::RestoreInterrupted,
-            "a backup was being restored into it, and that was interrupted: restore into it again",
+            "a restore into this directory was interrupted; run the restore again",
         ));
     }
     for folder in [LOG_FOLDER, STORE_FOLDER] {
@@ -70,7 +71,7 @@ pub(super) fn identify(
                 Cause::IdentityMissing {
                     subdirectory: folder,
                 },
-                &format!("it has a {folder} but no identity file"),
+                &format!("it has a {folder} directory but no identity file"),
             ));
         }
     }
@@ -101,13 +102,13 @@ fn has_files(fs: &dyn FileSystem, folder: &Path) -> Result<bool, EngineError> {
     }
 }
 
-/// Log, store or identity of a folder do not belong together.
+/// Builds the error for a data directory whose log, store and identity do not match.
 pub(super) fn lost(dir: &Path, cause: Cause, why: &str) -> EngineError {
     EngineError::told(
         ErrorCode::DataDamaged,
-        &format!("cannot open {}: parts of it are missing", dir.display()),
+        &format!("cannot open {}: the data directory is incomplete", dir.display()),
         why,
-        "put the whole folder back as it was, or restore a backup",
+        "put the complete data directory back, or restore a backup",
         "nothing was changed",
     )
     .with_cause(cause)

@@ -1,22 +1,31 @@
-//! Who a data folder belongs to: written once, at formatting, and checked at every opening.
+//! The identity file, which records the node and cluster that own a data directory. It is created
+//! when the directory is formatted and validated at every start.
 //!
 //! ```text
-//! 0       8         12        16         32    40      41     44       60
-//! | magic | version | replica | founders | uid | blank | zero | backup | crc32c |
+//! 0       8         12        16             32    40              41     44          60
+//! | magic | version | node id | bootstrap id | uid | uninitialized | zero | origin id | crc32c |
 //! ```
-//! 64 bytes, little-endian. `crc32c` covers all before it. The uid is drawn at formatting, so a folder that was
-//! emptied comes back as somebody else. `blank` holds until the replica is about to vote or acknowledge for the first
-//! time: only then can it have promised anything. `founders` is a hash of the cluster's name and its first members' ids. It says
-//! who may begin a cluster together; the id that the cluster has then is random, and a part of the replicated state
-//! (`store::Applied`).
+//! 64 bytes, little-endian. `crc32c` covers all preceding bytes.
 //!
-//! SAFETY: a cluster that was restored from a backup does not begin empty.
-//! Claim:   replicas whose folders were made of one backup take no others for members of their cluster, blank ones included.
-//! Why:     `founders` is made of the asked hash (of name and members) and of the backup's id: whoever begins blank under
-//!          the same name has another one, and is refused at the handshake. Two forgotten members of three hear each other
-//!          alone, which is too few to begin; nor is a member of the old cluster taken for one of the new.
-//! Rests:   `backup` is the id of a snapshot, or of a recovery, drawn at random; how many a blank replica asks (ts/host/members/membership.ts).
-//! Checked: tests/engine/restore.rs; test/cli/backup.test.ts.
+//! - `uid`, the directory id, is random, so peers can detect a directory that was emptied and
+//!   formatted again.
+//! - `uninitialized` is set until the node is about to vote or acknowledge an entry for the first
+//!   time.
+//! - The bootstrap id is a hash of the cluster name and the initial cluster's node ids. Only nodes
+//!   with the same bootstrap id can form a cluster. It differs from the cluster id, which is random
+//!   and part of the replicated state (`store::Applied`).
+//!
+//! SAFETY: a cluster restored from a backup never starts empty.
+//! Claim:   nodes restored from one backup accept no other nodes as initial members, not even
+//!          uninitialized ones.
+//! Why:     a restored node's bootstrap id combines the configured hash with the backup's id. A
+//!          node that starts empty with the same configuration has a different bootstrap id and is
+//!          rejected in the handshake. If two of three nodes were not restored, they reach only
+//!          each other, which is not enough to bootstrap. Members of the old cluster are rejected
+//!          in the same way.
+//! Assumes: `origin_id` is the random id of a snapshot or of an unsafe recovery; an uninitialized
+//!          node consults enough peers (ts/host/members/membership.ts).
+//! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
 
 use std::fmt;
 use std::io;
@@ -34,16 +43,17 @@ const VERSION: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// What may begin a cluster together has the same.
+    /// Equal on all nodes that may bootstrap a cluster together.
     pub founders: [u8; 16],
     pub replica: u32,
     pub uid: u64,
     pub blank: bool,
-    /// The snapshot that the folder was made of, or a number that its recovery has drawn; zeros: it was begun empty.
+    /// The id of the backup snapshot or unsafe recovery that created the directory. All zeros if
+    /// the directory started empty.
     pub backup: [u8; 16],
 }
 
-/// Hexadecimal, as ids are shown.
+/// Displays bytes as lower-case hexadecimal.
 pub struct Hex<'a>(pub &'a [u8]);
 
 impl fmt::Display for Hex<'_> {
@@ -52,7 +62,7 @@ impl fmt::Display for Hex<'_> {
     }
 }
 
-/// 32 hexadecimal digits as 16 bytes.
+/// Parses 32 hexadecimal digits into 16 bytes.
 pub fn parse_id(text: &str) -> Option<[u8; 16]> {
     if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
@@ -60,7 +70,8 @@ pub fn parse_id(text: &str) -> Option<[u8; 16]> {
     u128::from_str_radix(text, 16).ok().map(u128::to_be_bytes)
 }
 
-/// The founders of a cluster that was restored from `backup`, of the asked ones; and the asked ones, of those.
+/// Combines a configured bootstrap id with `origin_id` to give the bootstrap id of the restored
+/// cluster. The function is its own inverse.
 pub fn restored_founders(id: [u8; 16], backup: [u8; 16]) -> [u8; 16] {
     (u128::from_le_bytes(id) ^ u128::from_le_bytes(backup)).to_le_bytes()
 }
@@ -94,32 +105,32 @@ impl Identity {
             EngineError::told(
                 ErrorCode::DataDamaged,
                 &format!(
-                    "cannot open {}: its identity file is damaged",
+                    "cannot open {}: the identity file is corrupt",
                     path.display()
                 ),
                 why,
-                "restore this file from a backup of the same folder; do not copy another replica's",
+                "restore this file from a backup of the same data directory; do not copy it from another node",
                 "nothing was changed",
             )
         };
         let Ok(bytes) = <&[u8; IDENTITY_BYTES]>::try_from(bytes) else {
             return Err(damaged(&format!(
-                "it has {} bytes instead of {IDENTITY_BYTES}",
+                "the file has {} bytes, expected {IDENTITY_BYTES}",
                 bytes.len()
             )));
         };
         if bytes[0..8] != MAGIC || u32_at(bytes, 60) != crc32c::crc32c(&bytes[..60]) {
-            return Err(damaged("its checksum does not match its contents"));
+            return Err(damaged("wrong magic number or checksum"));
         }
         let version = u32_at(bytes, 8);
         if version != VERSION {
             return Err(EngineError::told(
                 ErrorCode::DataVersion,
                 &format!(
-                    "cannot open {}: written in format {version}",
+                    "cannot open {}: unsupported format version {version}",
                     path.display()
                 ),
-                &format!("this eraft reads format {VERSION}"),
+                &format!("this version of eraft reads format {VERSION}"),
                 "use the version of eraft that wrote it, or a newer one",
                 "nothing was changed",
             ));
@@ -133,7 +144,7 @@ impl Identity {
         })
     }
 
-    /// Reads the folder's identity; None when it has none.
+    /// Reads the directory's identity. Returns `None` if there is no identity file.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Identity>, EngineError> {
         let path = dir.join(IDENTITY_FILE);
         match sys::read_file(fs, &path) {
@@ -143,17 +154,18 @@ impl Identity {
         }
     }
 
-    /// Replaces the folder's identity: the old one or the new one is there after a crash, never a mixture.
+    /// Atomically and durably replaces the identity file.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
         self.replace(fs, dir).map_err(|e| io_error(dir, &e))
     }
 
-    /// `write`, with the operating system's word.
+    /// Like `write`, but returns the raw I/O error.
     pub fn replace(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         sys::write_file_durably(fs, &dir.join(IDENTITY_FILE), &self.encode())
     }
 
-    /// Refuses a folder that belongs to another cluster or replica than the caller says.
+    /// Checks that the directory belongs to the given node and cluster. A `node_id` of 0 or a
+    /// `bootstrap_id` of `None` matches any value.
     ///
     /// @throws ERAFT_DATA_MISMATCH
     pub fn check(
@@ -178,18 +190,18 @@ impl Identity {
                     found: self.replica,
                     expected: replica,
                 },
-                &format!("replica {}, not to replica {replica}", self.replica),
-                "every replica has a data folder of its own",
-                "correct the id or the folder",
+                &format!("node {}, not to node {replica}", self.replica),
+                "each node needs its own data directory",
+                "correct the node id or the data directory",
             );
         }
         if founders.is_some_and(|asked| asked != restored_founders(self.founders, self.backup)) {
             return mismatch(
                 Cause::WrongCluster,
                 "another cluster",
-                "its data was created with another list of peers or another cluster name; a folder of a cluster does not open without `peers`",
-                "start it with the same peers and clusterName as then, or with another folder; \
-                 replicas cannot be added or removed by a change of the list: a new one joins with --join",
+                "it was created with a different peer list or cluster name; a cluster node's data directory cannot be opened without `peers`",
+                "start with the original peers and clusterName, or use another data directory; \
+                 editing the peer list does not add or remove nodes: add a node with --join",
             );
         }
         Ok(())

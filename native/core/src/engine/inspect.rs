@@ -1,5 +1,5 @@
-//! What is in a snapshot, a log or a data folder, told as JSON. Changes nothing, and takes no lock: of a folder that is in use, what
-//! is being written may look torn.
+//! Describes a snapshot, a WAL or a data directory as JSON. It is read-only and takes no lock, so
+//! in a directory that is in use, writes in progress may appear torn.
 
 use std::fmt::{Display, Write};
 use std::path::Path;
@@ -14,9 +14,10 @@ use crate::store::{Store, inspect_store};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
 
-/// `{"kind":"snapshot"|"log"|"data", …}`; every part is verified as far as reading goes.
+/// Returns `{"kind":"snapshot"|"backup"|"log"|"data", …}`. Verifies everything that it reads.
 ///
-/// @throws ERAFT_DATA_DAMAGED with the place, ERAFT_DATA_VERSION, ERAFT_IO, ERAFT_CONFIG when the path is none of these
+/// @throws ERAFT_DATA_DAMAGED with the location, ERAFT_DATA_VERSION, ERAFT_IO, or ERAFT_CONFIG if
+///   the path is none of these kinds
 pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
     let fs = RealFileSystem;
     let metadata = std::fs::metadata(path).map_err(|e| io_error(path, &e))?;
@@ -33,13 +34,13 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
     Err(EngineError::new(
         ErrorCode::Config,
         format!(
-            "{} is no snapshot, no log and no data folder of eraft",
+            "{} is not an eraft snapshot, log or data directory",
             path.display()
         ),
     ))
 }
 
-/// A JSON object in the making. Texts are ours, or paths.
+/// A minimal JSON object builder. Field names are not escaped.
 struct Object(String);
 
 impl Object {
@@ -51,7 +52,7 @@ impl Object {
 
     fn raw(&mut self, name: &str, value: impl Display) -> &mut Object {
         let comma = if self.0.len() > 1 { "," } else { "" };
-        write!(self.0, "{comma}\"{name}\":{value}").expect("a String takes everything");
+        write!(self.0, "{comma}\"{name}\":{value}").expect("writing to a String cannot fail");
         self
     }
 
@@ -71,7 +72,7 @@ fn quoted(text: &str) -> String {
         match c {
             '"' | '\\' => out.extend(['\\', c]),
             c if u32::from(c) < 32 => {
-                write!(out, "\\u{:04x}", u32::from(c)).expect("a String takes everything")
+                write!(out, "\\u{:04x}", u32::from(c)).expect("writing to a String cannot fail")
             }
             c => out.push(c),
         }
@@ -84,7 +85,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(","))
 }
 
-/// One snapshot, or those of several shards.
+/// Describes a file that holds one snapshot, or the snapshots of several shards.
 fn backup(fs: &dyn FileSystem, path: &Path) -> Result<Object, EngineError> {
     let mut shards = Reader::open_all(fs, path).map_err(|e| snapshot_error(&e))?;
     let missing = missing(&shards).map_or_else(String::new, |defect| defect.to_string());
@@ -206,7 +207,7 @@ fn folder(fs: &dyn FileSystem, dir: &Path) -> Result<Object, EngineError> {
     Ok(object)
 }
 
-/// '': the cluster has none yet.
+/// Formats a cluster id. Returns an empty string if the cluster has no id yet.
 fn cluster_text(cluster: [u8; 16]) -> String {
     match cluster {
         [0, ..] if cluster == [0; 16] => String::new(),
@@ -214,7 +215,7 @@ fn cluster_text(cluster: [u8; 16]) -> String {
     }
 }
 
-/// What is flushed: the log has the rest.
+/// Describes the store's flushed state. More recent entries are only in the log.
 fn store(path: &Path) -> Result<String, EngineError> {
     if !path.join("CURRENT").exists() {
         return Ok("null".to_owned());

@@ -1,9 +1,11 @@
-//! One opener for each data folder: across processes by flock, within this one by a registry.
+//! The exclusive lock on a data directory: flock between processes, plus a registry within this
+//! process.
 //!
-//! Why both: flock belongs to an open file, so it also keeps a second opener of this process out on Linux, but where
-//! it is emulated (network file systems) it belongs to the process and would let it in. The kernel drops the lock with
-//! the process, however it dies, so there are no stale locks; the file itself stays, since removing it would let two
-//! openers lock two files of one name.
+//! On Linux, flock belongs to the open file and so also excludes a second open in the same process.
+//! Where flock is emulated (network file systems) it belongs to the process, which is why the
+//! registry is needed. The kernel releases the lock when the process dies, so locks never go stale.
+//! The lock file is never deleted, because two processes could then lock different files with the
+//! same name.
 
 use std::collections::HashSet;
 use std::io;
@@ -19,23 +21,24 @@ pub const LOCK_FILE: &str = "LOCK";
 
 static OPEN_HERE: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
-/// Held while a folder is open; dropping it lets the next opener in.
+/// Held while a data directory is open. Released on drop.
 pub struct FolderLock {
     file: Option<Box<dyn Lock>>,
     key: PathBuf,
 }
 
 impl FolderLock {
-    /// Locks the existing folder `dir`; `disk` names the in-memory disk that it lies on, None is the real one.
+    /// Locks the existing directory `dir`. `disk` names its in-memory disk, or is `None` for the
+    /// real file system.
     ///
-    /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO when the lock file cannot be made
+    /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO if the lock file cannot be created
     pub fn take(
         fs: &dyn FileSystem,
         dir: &Path,
         disk: Option<&str>,
     ) -> Result<FolderLock, EngineError> {
         let key = match disk {
-            // Not `join`: an absolute folder would replace the disk's name.
+            // Do not use `join`: an absolute path would replace the disk's name.
             Some(name) => PathBuf::from(format!("memory:{name}:{}", dir.display())),
             None => dir.canonicalize().map_err(|e| io_error(dir, &e))?,
         };
@@ -47,7 +50,7 @@ impl FolderLock {
         match fs.lock(&path, &format!("{}\n", std::process::id())) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let text = sys::read_file(fs, &path).unwrap_or_default(); // without the pid the refusal stands all the same
+                let text = sys::read_file(fs, &path).unwrap_or_default(); // the pid is optional
                 return Err(locked(dir, String::from_utf8_lossy(&text).trim()));
             }
             Err(error) => return Err(io_error(&path, &error)),
@@ -58,7 +61,7 @@ impl FolderLock {
 
 impl Drop for FolderLock {
     fn drop(&mut self) {
-        self.file = None; // unlocks, before the registry lets a successor try
+        self.file = None; // unlock before the registry admits the next opener
         OPEN_HERE.lock().get_or_insert_default().remove(&self.key);
     }
 }
@@ -68,22 +71,22 @@ fn locked(dir: &Path, holder: &str) -> EngineError {
     let (by, remedy) = match (holder, own) {
         ("", _) => (
             "another process is using it".to_owned(),
-            "stop the other process, or use another folder".to_owned(),
+            "stop the other process, or use another data directory".to_owned(),
         ),
         (_, true) => (
             format!("this process (pid {holder}) has already opened it"),
-            "close the first store, use it in both places, or open both with `shared: true`"
+            "close the first store, reuse it, or open both with `shared: true`"
                 .to_owned(),
         ),
         (pid, false) => (
-            format!("another eraft is using it (pid {pid})"),
-            format!("stop pid {pid}, or use another folder"),
+            format!("another eraft process is using it (pid {pid})"),
+            format!("stop pid {pid}, or use another data directory"),
         ),
     };
     EngineError::told(
         ErrorCode::DataLocked,
         &format!("cannot open {}: {by}", dir.display()),
-        "two processes that write to one log would damage it",
+        "two processes writing to one log would corrupt it",
         &remedy,
         "nothing was changed",
     )
@@ -92,12 +95,13 @@ fn locked(dir: &Path, holder: &str) -> EngineError {
     })
 }
 
-/// An operating system's refusal, told with the path it is about.
+/// Converts an I/O error on `path` into ERAFT_IO, with advice.
 pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
     refusal(ErrorCode::Io, path, error)
 }
 
-/// The same, of a running replica: a shortage is told as a full disk, since what has met it is to be tried again.
+/// Like `io_error`, for a running node: resource exhaustion becomes ERAFT_DISK_FULL, so that the
+/// caller retries.
 pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
     let passes = sys::is_shortage(error);
     let code = if passes {
@@ -111,21 +115,21 @@ pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
 fn refusal(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "give the user that runs eraft read and write permission, or use another folder"
+            "give the user that runs eraft read and write permission, or use another data directory"
         }
-        io::ErrorKind::NotFound => "check the path: this, or the folder it is in, does not exist",
+        io::ErrorKind::NotFound => "check the path: it or its parent directory does not exist",
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-            "use another path: a file is where a folder should be"
+            "use another path: a file exists where a directory is expected"
         }
         io::ErrorKind::StorageFull => "free space on this file system",
-        _ => "check the disk, and the log of the operating system",
+        _ => "check the disk and the system log",
     };
     EngineError::told(
         code,
         &format!("cannot use {}", path.display()),
         &error.to_string(),
         remedy,
-        "no confirmed write was changed",
+        "no acknowledged write was affected",
     )
     .with_cause(Cause::Io(error.kind()))
 }

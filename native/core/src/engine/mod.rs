@@ -1,13 +1,18 @@
-//! One data folder at work: identity, lock, log, store, the threads between them, and what waits for JavaScript.
+//! The storage engine of one data directory: its identity, lock, WAL and store, the background
+//! threads, and the completion queues for JavaScript.
 //!
-//! In:   `Options`; then, from any number of attachments, batches to submit, indexes to apply, reads.
-//! Out:  tickets, results and answers in queues, one coalesced call when there is something to fetch.
-//! Not:  which entries are committed or who leads (`ts/raft`, `ts/host`); any N-API (`native/binding`).
+//! Input: `Options`, then WAL submissions, apply requests and reads from any number of handles.
+//! Output: WAL sequence numbers, queued results and responses, and a coalesced notification when
+//! there is something to poll.
+//! Out of scope: commitment and leadership (`ts/raft`, `ts/host`), and N-API (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
-//! Threads (none in stepped mode): the log's own, one that applies, some that read, one for upkeep, one for snapshots, one for
-//! removed files. A panic in any of them ends the engine with an error, never the process. Start at `attachment/mod.rs`, which is
-//! what the border calls.
+//! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming deleted
+//! files, plus a pool of read threads. A panic in any of them fails the engine, not the process. In
+//! *stepped mode*, which the simulator uses, there are no threads and the caller drives all work
+//! through `EngineHandle::step`.
+//!
+//! Start reading at `EngineHandle`, which the native boundary calls.
 
 mod agreement;
 mod apply;
@@ -73,20 +78,23 @@ use crate::sys::Fault;
 static ENGINES: Mutex<BTreeMap<u32, Weak<Engine>>> = Mutex::new(BTreeMap::new());
 static NEXT_TOKEN: AtomicU32 = AtomicU32::new(1);
 
-/// An open data folder. Closed by `close`, or when its last attachment goes.
+/// An open data directory. It is closed by `close`, or when its last handle is detached.
 pub struct Engine {
     token: u32,
     recovered: Vec<GroupRecovery>,
-    /// Read-locked by every call, for as long as it lasts; `close` takes the core away and so waits for them.
+    /// Every call holds the read lock while it runs. `close` takes the write lock, and so waits for
+    /// running calls.
     core: RwLock<Option<Arc<Core>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     attachments: AtomicUsize,
 }
 
 impl Engine {
-    /// Opens the folder, or formats an empty one. Blocks: reads the log and opens RocksDB.
+    /// Opens the data directory, or formats an empty one. Blocks while it reads the WAL and opens
+    /// RocksDB.
     ///
-    /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO, ERAFT_CONFIG
+    /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
+    ///   ERAFT_IO, ERAFT_CONFIG
     pub fn open(options: Options) -> Result<Arc<Engine>, EngineError> {
         check(&options)?;
         let (core, recovered) = open::open(options)?;
@@ -103,7 +111,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// The open engine with this token, for another thread to attach to.
+    /// Returns the open engine with this token, so that another thread can attach to it.
     pub fn find(token: u32) -> Option<Arc<Engine>> {
         ENGINES.lock().get(&token).and_then(Weak::upgrade)
     }
@@ -112,14 +120,14 @@ impl Engine {
         self.token
     }
 
-    /// What log and store held when the folder was opened.
+    /// Returns the state of each group at the time the directory was opened.
     pub fn recovered(&self) -> &[GroupRecovery] {
         &self.recovered
     }
 
-    /// Runs `work` on the open engine; a panic in it ends the engine.
+    /// Runs `work` on the open engine. A panic in it fails the engine.
     ///
-    /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED when `work` panics
+    /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED if `work` panics
     pub(crate) fn with<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
@@ -129,38 +137,40 @@ impl Engine {
         core.guard("the storage engine", || work(core))?
     }
 
-    /// Stops the threads, writes a mark into the log, closes everything and lets the folder go. Idempotent. Blocks until
-    /// the running sync, burst and flush have ended. What was submitted and is not durable may be lost.
+    /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
+    /// the directory. Idempotent. Blocks until any running sync, apply batch and flush have
+    /// finished. Submissions that are not yet durable may be lost.
     ///
-    /// With `flush` the store is flushed first, so that the next opening has nothing to replay.
+    /// With `flush`, the store is flushed first, so that the next start has nothing to replay.
     pub fn close(&self, flush: bool) {
-        let mut threads = self.threads.lock(); // held until the end: a second closer waits for the first
+        let mut threads = self.threads.lock(); // held throughout, so a concurrent `close` waits
         if let Some(core) = self.core.read().as_ref() {
             core.stop();
         }
         for thread in threads.drain(..) {
-            let _ = thread.join(); // its panics are caught inside
+            let _ = thread.join(); // panics are caught inside the thread
         }
         let Some(core) = self.core.write().take() else {
             return;
         };
         ENGINES.lock().remove(&self.token);
         upkeep::finish(&core);
-        // Queued reads hold views, and views hold the store open.
+        // Queued reads hold read snapshots, which keep the store open.
         core.reading.clear();
         core.applying.clear();
         core.snapshots.clear();
         if flush && core.failure().is_none() {
-            // The log has everything that a refused write or flush leaves out.
+            // Errors are ignored: the next start replays the missing entries from the log.
             for group in core.groups.read().keys() {
                 let _ = core.store.write(*group, false);
             }
             let _ = core.store.flush();
         }
-        let _ = core.wal.close(); // the mark is a help for recovery, not a promise
+        let _ = core.wal.close(); // the shutdown marker helps recovery but is not required
     }
 
-    /// Memory disk only: the power fails. What was not synced is lost or torn, as `seed` decides; this engine is closed.
+    /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
+    /// or torn. In-memory disks only.
     pub fn crash(&self, seed: u64) -> Result<(), EngineError> {
         let (name, files) = self.with(|core| {
             let name = core.options.memory.clone();
@@ -169,30 +179,31 @@ impl Engine {
             let disk = disk::disk(&name)?;
             Ok((name, disk.files))
         })?;
-        // From here on nothing reaches the disk any more, so closing the log cannot improve what the crash leaves.
+        // Cut off the disk first, so that closing the WAL cannot make more data durable.
         disk::replace(&name, files.crash(seed));
         files.fail_at(files.operations() + 1, Fault::PowerLoss);
         self.close(false);
         Ok(())
     }
 
-    /// Memory disk only: see `limit_memory`.
+    /// Sets the capacity of an in-memory disk. See `limit_memory_disk`.
     pub fn set_capacity(&self, bytes: Option<u64>) -> Result<(), EngineError> {
         self.with(|core| {
             let name = core.options.memory.as_deref();
             let name = name.ok_or_else(|| {
-                EngineError::bad_request("only an in-memory disk can be given a size")
+                EngineError::bad_request("only an in-memory disk has an adjustable capacity")
             })?;
             disk::limit_memory(name, bytes)
         })
     }
 
-    /// Memory disk only: the n-th file operation from now (1 = the next) meets `fault`.
+    /// Injects `fault` into the n-th file operation from now (1 is the next one). In-memory disks
+    /// only.
     pub fn fail_operation(&self, n: u64, fault: Fault) -> Result<(), EngineError> {
         self.with(|core| {
             let name = core.options.memory.as_deref();
             let name = name.ok_or_else(|| {
-                EngineError::bad_request("only an in-memory disk can be told to fail")
+                EngineError::bad_request("faults can be injected only into an in-memory disk")
             })?;
             let files = disk::disk(name)?.files;
             files.fail_at(files.operations() + n.max(1), fault);
@@ -221,7 +232,7 @@ fn check(options: &Options) -> Result<(), EngineError> {
     )?;
     demand(
         options.stepped || options.memory.is_none() || options.read_threads <= 64,
-        "readThreads is 64 at most",
+        "readThreads must be at most 64",
     )?;
     demand(
         options.queue_bytes_max > 0,
@@ -265,7 +276,8 @@ fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
             thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || {
-                    let _ = core.guard(&name, || body(&core)); // a panic has failed the engine: nothing is left to do here
+                    // a panic has already failed the engine
+                    let _ = core.guard(&name, || body(&core));
                 })
                 .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))
         })

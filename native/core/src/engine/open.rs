@@ -1,7 +1,8 @@
-//! Opening a data folder: whose it is, what log and store hold, and whether they belong together.
+//! Opens a data directory: validates its identity, opens the WAL and the store, and checks that
+//! they match.
 //!
-//! The order of formatting makes every crash in it harmless: first the identity, durably, then log and store; a folder
-//! with data and without identity was damaged by something else.
+//! Formatting is crash-safe because the identity file is made durable before the WAL and the store
+//! are created. A directory with data but no identity file was therefore damaged externally.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,24 +27,26 @@ use crate::wal::{Damage, GroupState, Wal, WalError, WalOptions};
 
 pub(super) const LOG_FOLDER: &str = "log";
 pub(super) const STORE_FOLDER: &str = "store";
-/// So a store with little in it takes little of the disk.
+/// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const SEGMENT_BYTES_FIRST: u64 = 1024 * 1024;
-/// Of a store that is flushed with each such segment, so that it opens quickly: what may be written between two cuts of its log.
+/// The value of `WalOptions::short_log_bytes` for a store that flushes after every small segment in
+/// order to open quickly. Up to this WAL size, new segments stay small.
 const SHORT_LOG_BYTES: u64 = 16 * SEGMENT_BYTES_FIRST;
-/// The group with which every store begins.
+/// The id of the meta group, the only group of a new store.
 pub const DEFAULT_GROUP: u32 = 1;
 
-/// What log and store hold of one group.
+/// The state of one group in the WAL and the store at startup.
 #[derive(Clone, Debug)]
 pub struct GroupRecovery {
     pub log: GroupState,
     pub applied: Applied,
     pub flushed: u64,
-    /// The log was damaged, and less was left of it than the store holds: it begins behind that now, with nothing in it.
+    /// True if the log was damaged and ended before the store's flushed index. The log is now empty
+    /// and starts after that index.
     pub store_ahead: bool,
 }
 
-/// Opens or formats the folder.
+/// Opens the data directory, or formats it if it is empty.
 pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let memory = options.memory.as_deref().map(disk::disk).transpose()?;
@@ -57,7 +60,8 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     place::make_folder(&*fs, &dir)?;
     let lock = FolderLock::take(&*fs, &dir, options.memory.as_deref())?;
     succession::take_place(&*fs, &dir)?;
-    // Only a folder of ours has a reserve: in any other one, a file of that name is somebody else's.
+    // Delete the reserve file only in a formatted directory. Elsewhere, a file with that name is
+    // not ours.
     let is_ours = is_ours(&*fs, &dir)?;
     if is_ours {
         reserve::release(&*fs, &dir);
@@ -175,7 +179,7 @@ fn open_log(
     .map_err(|e| log_error(&path, &e))
 }
 
-/// The groups of which a log may have held something, whatever is left of it.
+/// Returns the groups that a corrupt WAL may have held entries for.
 fn may_hold(store: &Store) -> Vec<u32> {
     match store.groups() {
         groups if groups.is_empty() => vec![DEFAULT_GROUP],
@@ -213,8 +217,8 @@ pub(super) fn open_store(
     Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, &e))
 }
 
-/// Rule 4, on opening: the store's flushed index lies within [compacted, last] of the log, or one of them is not the
-/// one that the other lived with.
+/// Checks that each group's index in the store lies between the log's compacted and last indexes
+/// (safety rule 4). Otherwise the log or the store has been replaced.
 fn recover(
     dir: &Path,
     store: &Store,
@@ -225,7 +229,7 @@ fn recover(
         return Err(lost(
             dir,
             Cause::GroupMissingFromLog,
-            "its store holds data of which its log knows nothing: the log was emptied or replaced",
+            "the store has a group that is missing from the log; the log was emptied or replaced",
         ));
     }
     logs.into_iter()
@@ -241,7 +245,7 @@ fn recover(
                         compacted_index: log.compacted_index,
                     },
                     &format!(
-                        "its store ends at entry {} of group {group}, its log begins behind entry {}: the store was \
+                        "the store ends at entry {} of group {group}, but the log starts after entry {}; the store was \
                          emptied or is an older copy",
                         applied.index, log.compacted_index
                     ),
@@ -256,7 +260,7 @@ fn recover(
                         last_index: log.last_index,
                     },
                     &format!(
-                        "its store contains entry {flushed} of group {group}, its log ends at entry {}: the log was \
+                        "the store contains entry {flushed} of group {group}, but the log ends at entry {}; the log was \
                          emptied or is an older copy",
                         log.last_index
                     ),
@@ -272,8 +276,8 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
     let (code, remedy) = match error {
         WalError::Damaged { .. } => (
             ErrorCode::DataDamaged,
-            "do not delete anything: other replicas may hold what is damaged here; replace this one through a membership \
-             change, or restore the whole folder from a backup",
+            "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
+             change, or restore the whole data directory from a backup",
         ),
         WalError::Version { .. } => (
             ErrorCode::DataVersion,
@@ -283,7 +287,7 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
             ErrorCode::Io,
             "check permissions, free space and the disk, then start again",
         ),
-        WalError::Options { .. } => (ErrorCode::Config, "give the log other sizes"),
+        WalError::Options { .. } => (ErrorCode::Config, "correct the log size options"),
         _ => (
             ErrorCode::Failed,
             "start again; if that does not help, report it as a bug",
@@ -294,7 +298,7 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
         &what,
         &error.to_string(),
         remedy,
-        "no confirmed write was changed",
+        "no acknowledged write was affected",
     )
 }
 
@@ -304,7 +308,7 @@ pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
     let (code, remedy) = match error {
         StoreError::Identity => (
             ErrorCode::DataMismatch,
-            "put each replica's log and store back together",
+            "use the log and the store of the same node",
         ),
         StoreError::Version { .. } => (
             ErrorCode::DataVersion,
@@ -325,6 +329,6 @@ pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
         &what,
         &plain.message,
         remedy,
-        "no confirmed write was changed",
+        "no acknowledged write was affected",
     )
 }

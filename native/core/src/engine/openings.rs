@@ -1,15 +1,16 @@
-//! Which openings of this folder there were, and what this replica has noted of those of others.
+//! The incarnations file: this data directory's recent starts, and the node's record of its peers.
 //!
-//! Each opening has a number: how many there were, and 40 random bits. Replicas tell it to each other, and remember the last one that they have met of each. When a folder
-//! is replaced by an older copy of itself, then others remember an opening that the copy has never seen: it has forgotten what was
-//! promised since. What follows from that is decided in ts/host/members/openings.ts.
+//! Each start has an id made of a counter and 40 random bits. Nodes exchange these ids and remember
+//! the latest one of each peer. If a directory is replaced by an older copy of itself, its peers
+//! remember an incarnation that the copy does not contain, which shows that it may have lost votes
+//! and entries. ts/host/members/openings.ts handles that case.
 //!
 //! ```text
-//! 0       8         12      16       20      24
-//! | magic | version | count | notes | doubt | openings u64 …, notes …, doubt … | crc32c |
+//! 0       8         12      16              20              24
+//! | magic | version | count | record length | reason length | ids u64 …, membership record …, rollback reason … | crc32c |
 //! ```
-//! Little-endian; `notes` and `doubt` are lengths in bytes. A file that is damaged or absent counts as empty: then others know
-//! openings that are not in it, and this replica is treated like one with an old copy.
+//! Little-endian; lengths are in bytes. A corrupt or missing file counts as empty, so peers treat
+//! the node as rolled back.
 
 use std::io;
 use std::path::Path;
@@ -22,18 +23,19 @@ pub const OPENINGS_FILE: &str = "openings";
 const MAGIC: [u8; 8] = *b"eraft op";
 const VERSION: u32 = 1;
 const HEAD_BYTES: usize = 24;
-/// Of an opening's number, the lower ones.
+/// The number of low bits of an incarnation id that are random.
 const RANDOM_BITS: u32 = 40;
-/// Older ones are forgotten: nobody has missed so many.
+/// Older incarnations are dropped. No peer is expected to miss this many restarts.
 const OPENINGS_MAX: usize = 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Openings {
-    /// The latest one last.
+    /// Incarnation ids, oldest first.
     own: Vec<u64>,
-    /// What the host has noted of other replicas.
+    /// The multi-Raft layer's opaque record about the other nodes.
     pub notes: Vec<u8>,
-    /// Not empty: why this folder may have forgotten promises, and has not been given everything back yet.
+    /// The reason to suspect that this directory was rolled back. Empty if there is none, or once
+    /// all groups are repaired.
     pub doubt: String,
 }
 
@@ -48,12 +50,12 @@ impl Openings {
         }
     }
 
-    /// Durable when this returns.
+    /// Durably replaces the file.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         sys::write_file_durably(fs, &dir.join(OPENINGS_FILE), &self.encode())
     }
 
-    /// The folder is opened once more.
+    /// Adds a new incarnation.
     pub fn begin(&mut self, random: u64) {
         let before = self.own.last().map_or(0, |last| last >> RANDOM_BITS);
         let count = (before + 1).min(u64::MAX >> RANDOM_BITS);
@@ -63,12 +65,13 @@ impl Openings {
         self.own.drain(..old);
     }
 
-    /// This one; 0 if none was begun.
+    /// Returns the current incarnation id, or 0 if there is none.
     pub fn current(&self) -> u64 {
         self.own.last().copied().unwrap_or(0)
     }
 
-    /// Is that one of this folder's? True for all that are older than those it remembers.
+    /// Returns true if the incarnation belongs to this directory. Also true for any incarnation
+    /// older than the oldest one retained.
     pub fn has(&self, opening: u64) -> bool {
         let oldest = self.own.first().map_or(0, |first| first >> RANDOM_BITS);
         opening >> RANDOM_BITS < oldest || self.own.contains(&opening)
@@ -115,7 +118,7 @@ impl Openings {
 mod tests {
     use super::*;
 
-    /// A supervisor starts a replica that ends at once again and again: a thousand times within an hour or two.
+    /// A supervisor can restart a crash-looping node a thousand times within an hour or two.
     #[test]
     fn a_copy_is_found_out_however_often_its_folder_was_opened() {
         let mut folder = Openings::default();
@@ -128,7 +131,7 @@ mod tests {
         }
         assert!(
             folder.has(1 << RANDOM_BITS),
-            "the first one, long forgotten"
+            "an incarnation older than the retained ones is accepted"
         );
         assert_eq!(Openings::decode(&folder.encode()), Some(folder));
     }

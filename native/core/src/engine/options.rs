@@ -1,4 +1,5 @@
-//! How an engine is opened. Every field is explicit: the defaults live in TypeScript, beside their documentation.
+//! The options of `Engine::open`. There are no defaults here: they are defined and documented in
+//! TypeScript.
 
 use std::path::PathBuf;
 
@@ -6,25 +7,29 @@ pub use crate::store::Compression;
 
 #[derive(Clone)]
 pub struct Options {
-    /// The data folder; created when absent. With `memory`, a path inside the in-memory disk.
+    /// The data directory, created if missing. With `memory_disk`, a path on that disk.
     pub dir: PathBuf,
-    /// 1 to 2^32 - 1; 0: whatever the folder holds, which must not be empty.
+    /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
+    /// formatted.
     pub replica: u32,
-    /// Of a folder that is formatted; 0: drawn from `entropy`.
+    /// The directory id to use when formatting. Zero derives it from `entropy`.
     pub uid: u64,
-    /// A hash of the cluster's name and members. None: whatever the folder holds; drawn from `entropy` when it is formatted.
+    /// A hash of the cluster name and the initial cluster. `None` accepts the stored value, or
+    /// derives one from `entropy` when formatting.
     pub founders: Option<[u8; 16]>,
-    /// Random bytes, others at each opening: founders and uid of a folder that is formatted, salts of log and views.
+    /// Random bytes, new at each start. They seed generated ids and the WAL salt.
     pub entropy: [u8; 32],
-    /// No threads: everything happens in `step`.
+    /// If true, no threads are started and all work happens in `step`.
     pub stepped: bool,
-    /// An in-memory disk of this process, by name, instead of the real file system.
+    /// The name of an in-memory disk to use instead of the real file system.
     pub memory: Option<String>,
-    /// Refuse a folder that holds no store, instead of beginning one there.
+    /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
-    /// This replica has others, or may get some: note each opening.
+    /// Whether to record each start for rollback detection. Needed if the node has peers or may get
+    /// some.
     pub note_openings: bool,
-    /// Others can give it back what it has lost: open a folder with a damaged log, see `wal::GroupState::damage`. False: refuse it.
+    /// Whether to open a directory with a corrupt log, so that peers can repair it. See
+    /// `wal::GroupState::damage`.
     pub repair: bool,
     pub segment_bytes: u64,
     pub tail_bytes: usize,
@@ -35,31 +40,33 @@ pub struct Options {
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,
-    /// At least 1 with threads.
+    /// Must be at least 1, except in stepped mode.
     pub read_threads: usize,
-    /// A burst of records up to this size may be applied on the caller's thread; 0: never.
+    /// The largest apply batch that may be written on the caller's thread. Zero disables inline
+    /// apply.
     pub inline_bytes_max: usize,
-    /// Un-synced bytes of the log above which `submit` refuses.
+    /// `submit` rejects records while more WAL bytes than this are unsynced.
     pub queue_bytes_max: u64,
-    /// Results of one attachment above which apply waits.
+    /// Apply waits while a handle has this many bytes of untaken results.
     pub results_bytes_max: usize,
-    /// Answers of one attachment above which reads are refused.
+    /// Reads are rejected while a handle has this many bytes of pending or untaken responses.
     pub answers_bytes_max: usize,
-    /// Applied log bytes after which the store is flushed, so that the log can be truncated.
+    /// The store is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: u64,
-    /// Pinned views of scans at once.
+    /// Maximum number of read snapshots that scans may pin at a time.
     pub views_max: usize,
-    /// After which an unused one is released.
+    /// An unused read snapshot is released after this time.
     pub view_idle_ms: u64,
 }
 
 impl Options {
-    /// 16 random bytes, others at each opening.
+    /// Returns 16 random bytes that are constant for this start.
     pub(crate) fn drawn(&self) -> [u8; 16] {
         self.entropy[..16].try_into().expect("16 bytes")
     }
 
-    /// Of a folder that is formatted now. 0 stands for nobody.
+    /// Returns the directory id for a directory that is being formatted. Never 0, which means "no
+    /// id".
     pub(crate) fn new_uid(&self) -> u64 {
         match self.uid {
             0 => self.entropy_u64(16).max(1),

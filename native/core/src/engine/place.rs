@@ -1,7 +1,7 @@
-//! Whether the folder is still where it was opened.
+//! Creates the data directory, and detects when it is deleted or replaced while the engine runs.
 //!
-//! Files that somebody has removed can be written and synced as before, and are gone with the process. So what was acknowledged
-//! since then would be lost, and nothing else would tell.
+//! Writes and syncs to a deleted file still succeed, but the data disappears when the process
+//! exits. Without this check, acknowledged writes would be lost silently.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use super::lock::{LOCK_FILE, io_error};
 use super::open::{LOG_FOLDER, STORE_FOLDER};
 use crate::sys::FileSystem;
 
-/// The folder and what must stay in it, each with its id.
+/// The paths that must stay in the data directory, each with its (device, inode) id.
 pub(crate) struct Place {
     parts: Vec<(PathBuf, (u64, u64))>,
 }
 
 impl Place {
-    /// As it is now. What cannot be looked at is not watched.
+    /// Records the current ids. A path whose id cannot be read is not watched.
     pub fn of(fs: &dyn FileSystem, dir: &Path) -> Place {
         let names = [LOCK_FILE, LOG_FOLDER, STORE_FOLDER];
         let paths = names.iter().map(|name| dir.join(name));
@@ -29,15 +29,16 @@ impl Place {
         }
     }
 
-    /// Is all of it there? Asks the file system, so not for the JavaScript thread.
+    /// Checks that each path still refers to the same file. Does file system I/O, so do not call it
+    /// on the JavaScript thread.
     ///
-    /// @throws ERAFT_FAILED when something else, or nothing, has the name
+    /// @throws ERAFT_FAILED if a path was deleted or replaced
     pub fn check(&self, fs: &dyn FileSystem) -> Result<(), EngineError> {
         for (path, known) in &self.parts {
             let why = match fs.id(path) {
-                Ok(found) if found != *known => "something else has taken its place",
-                Err(error) if is_gone(&error) => "it was removed, or its file system was unmounted",
-                _ => continue, // any other error says nothing of the folder
+                Ok(found) if found != *known => "it was replaced by another file or directory",
+                Err(error) if is_gone(&error) => "it was deleted, or its file system was unmounted",
+                _ => continue, // unchanged, or an inconclusive error
             };
             return Err(gone(&path.display().to_string(), why));
         }
@@ -45,15 +46,15 @@ impl Place {
     }
 }
 
-/// Files that are not where they were: what this replica has written since is lost.
+/// Builds the error for files that were deleted or replaced while in use.
 pub(super) fn gone(what: &str, why: &str) -> EngineError {
     EngineError::told(
         ErrorCode::Failed,
-        &format!("{what} is gone, and this replica has stopped"),
+        &format!("{what} is missing; this node has stopped"),
         why,
-        "put the folder back as it was and start again; without it this replica has lost its data: see \"A replica is down\" in \
+        "put the data directory back and start again; otherwise this node has lost its data: see \"A node is down\" in \
          docs/operations.md",
-        "what was written in the last seconds may be on no disk of this replica",
+        "the last few seconds of writes may be missing from this node's disk",
     ).with_cause(Cause::FilesRemoved)
 }
 
@@ -64,7 +65,7 @@ fn is_gone(error: &io::Error) -> bool {
     )
 }
 
-/// Refuses to begin a new store where there should be one.
+/// Checks that `dir` already holds a store.
 ///
 /// @throws ERAFT_DATA_MISSING
 pub(super) fn demand_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
@@ -78,13 +79,14 @@ pub(super) fn no_store(dir: &Path) -> EngineError {
     EngineError::told(
         ErrorCode::DataMissing,
         &format!("there is no store in {}", dir.display()),
-        "the folder is absent or empty, and you have said that a store must exist",
-        "check the path, and whether its file system is mounted; leave out mustExist (--must-exist) to begin a new store",
+        "the data directory is missing or empty, but an existing store is required",
+        "check the path and that its file system is mounted; omit mustExist (--must-exist) to create a new store",
         "nothing was created",
     )
 }
 
-/// Makes the folder and those above it, names durable: a store whose folder vanishes with the power has lost everything.
+/// Creates `dir` and its missing ancestors, and syncs their parents. Otherwise a power loss could
+/// remove the directory with all its data.
 pub(super) fn make_folder(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     let absent = |path: &&Path| fs.id(path).is_err_and(|error| is_gone(&error));
     let named = dir.ancestors().filter(|path| !path.as_os_str().is_empty());
@@ -95,7 +97,7 @@ pub(super) fn make_folder(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineE
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
         match fs.sync_dir(parent.unwrap_or(Path::new("."))) {
-            // Who may make a folder there need not be allowed to read there.
+            // A user may be allowed to create a directory in a parent that it cannot read.
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => {
                 return Err(io_error(path, &error));
             }

@@ -1,6 +1,7 @@
-//! What waits for one JavaScript thread: results of applied commands, answers of reads, and the call that says so.
+//! The completion queues of one JavaScript thread: *results* of executed commands, and *responses*
+//! to tagged asynchronous requests.
 //!
-//! The call is coalesced: it is made once, and not again before `poll` has armed it anew, however much happens.
+//! Notifications are coalesced: after one `notify` call, there is no other until `poll` re-arms it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,19 +13,22 @@ use super::error::{EngineError, ErrorCode};
 /// Called from any thread when there is something to poll. Must neither block nor panic.
 pub type Notify = Box<dyn Fn() + Send + Sync>;
 
-/// Head of one record's results as JavaScript gets them:
+/// The size of the header that precedes one entry's results, as JavaScript receives them:
 ///
 /// ```text
 /// 0       8      16        20      24      28
 /// | index | term | batches | bytes | group | zero | results of each batch …
 /// ```
-/// `bytes` counts what follows the head. The store writes the first 24 bytes, without group.
+/// `bytes` is the length after the header. The store writes the first 24 bytes, and `take_results`
+/// adds the group.
 pub const RESULT_HEAD_BYTES: usize = 32;
 const STORE_HEAD_BYTES: usize = 24;
 
-/// `length u32, tag u32, status u32, zero u32`, then `length` bytes, padded to 8.
+/// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
+/// follow, padded to a multiple of 8.
 pub const ANSWER_HEAD_BYTES: usize = 16;
 
+/// The results of consecutive entries of one group. The first `taken` bytes have been delivered.
 struct ResultRun {
     group: u32,
     bytes: Vec<u8>,
@@ -34,12 +38,13 @@ struct ResultRun {
 #[derive(Default)]
 struct Answers {
     ready: VecDeque<Vec<u8>>,
-    /// Requests on their way, and the bytes that they hold: an answer comes for each, so they count as well.
+    /// Requests that have no response yet. They and their reserved bytes count against the limits.
     underway: usize,
     underway_bytes: usize,
 }
 
-/// The completion queues of one attachment. Bounded in bytes: see `results_room` and `reserve_answer`.
+/// The completion queues of one handle. Their size is bounded; see `has_results_capacity` and
+/// `reserve_response`.
 pub struct Queues {
     notify: Option<Notify>,
     armed: AtomicBool,
@@ -54,7 +59,7 @@ pub struct Queues {
     answers_bytes_max: usize,
 }
 
-/// Requests for answers that may be underway or waiting at once, whatever their size.
+/// Maximum number of in-flight requests plus untaken responses.
 pub const ANSWERS_UNDERWAY_MAX: usize = 65_536;
 
 impl Queues {
@@ -78,13 +83,13 @@ impl Queues {
         }
     }
 
-    /// Lets the next event call `notify` again. To be called before the counters are read: what happens in between is
-    /// then seen by the reader, or told by a call, or both, never neither.
+    /// Lets the next event call `notify` again. Call it before reading the counters, so that a
+    /// concurrent event is either seen by that read or triggers a notification.
     pub fn arm(&self) {
         self.armed.store(true, Ordering::SeqCst);
     }
 
-    /// Tells the JavaScript thread that something is there, unless it has been told already.
+    /// Notifies the JavaScript thread, unless it has been notified since the last `arm`.
     pub fn wake(&self) {
         if let Some(notify) = &self.notify
             && self.armed.swap(false, Ordering::SeqCst)
@@ -93,7 +98,7 @@ impl Queues {
         }
     }
 
-    /// The attachment is gone: nobody will drain these queues, so nobody may wait for that.
+    /// Marks the handle as detached, and wakes the threads that wait for its queues to drain.
     pub fn detach(&self) {
         self.detached.store(true, Ordering::SeqCst);
         self.armed.store(false, Ordering::SeqCst);
@@ -110,13 +115,14 @@ impl Queues {
         self.detached.load(Ordering::SeqCst)
     }
 
-    /// May another burst leave its results here? The limit is a threshold: the burst that passes it still fits.
+    /// Returns true if more results may be queued. The limit is soft: the push that exceeds it is
+    /// still accepted.
     pub fn results_room(&self) -> bool {
         self.detached.load(Ordering::Relaxed)
             || self.results_bytes.load(Ordering::Relaxed) < self.results_bytes_max
     }
 
-    /// Waits until there is room, or `stop` says that it does not matter any more. For the apply thread.
+    /// Blocks the apply thread until there is capacity for results or `should_stop` returns true.
     pub fn wait_for_results_room(&self, stop: &dyn Fn() -> bool) {
         let mut results = self.results.lock();
         while !self.results_room() && !stop() {
@@ -124,7 +130,7 @@ impl Queues {
         }
     }
 
-    /// Wakes a waiter of `wait_for_results_room`, so that it asks `stop` again.
+    /// Wakes the threads that wait for capacity, so that they check `should_stop` again.
     pub fn interrupt(&self) {
         let held = self.results.lock();
         self.drained.notify_all();
@@ -133,7 +139,8 @@ impl Queues {
         self.answers_taken.notify_all();
     }
 
-    /// Takes what a store's apply wrote for `group`: whole records, each with a head of 24 bytes.
+    /// Queues the store's output for `group`: the results of whole entries, each with a 24-byte
+    /// header.
     pub fn push_results(&self, group: u32, bytes: Vec<u8>) {
         let mut results = self.results.lock();
         if bytes.is_empty() || self.detached.load(Ordering::Relaxed) {
@@ -147,9 +154,10 @@ impl Queues {
         });
     }
 
-    /// Moves as many whole records as fit to the front of `out`, oldest first.
+    /// Moves the results of as many whole entries as fit into `out`, oldest first.
     ///
-    /// Returns the bytes written; 0 when there are none; -n when the first one needs n bytes.
+    /// Returns the bytes written, 0 if there are no results, or -n if the first entry needs n
+    /// bytes.
     pub fn take_results(&self, out: &mut [u8]) -> i64 {
         let mut results = self.results.lock();
         let mut written = 0;
@@ -184,9 +192,10 @@ impl Queues {
         self.results_bytes.load(Ordering::Relaxed)
     }
 
-    /// Announces a request that holds so many bytes until it is answered here.
+    /// Reserves capacity for a request. The `bytes` stay reserved until `push_response`.
     ///
-    /// @throws ERAFT_OVERLOADED when too much is unanswered or unread; nothing is queued then
+    /// @throws ERAFT_OVERLOADED if too many requests or responses are pending; nothing is reserved
+    ///   then
     pub fn reserve_answer(&self, bytes: usize) -> Result<(), EngineError> {
         let mut answers = self.answers.lock();
         let waiting = answers.underway + answers.ready.len();
@@ -194,7 +203,7 @@ impl Queues {
         if waiting >= ANSWERS_UNDERWAY_MAX || held >= self.answers_bytes_max {
             return Err(EngineError::new(
                 ErrorCode::Overloaded,
-                "too many reads are waiting to be answered",
+                "too many reads are pending; retry later",
             ));
         }
         answers.underway += 1;
@@ -202,8 +211,8 @@ impl Queues {
         Ok(())
     }
 
-    /// Waits until answers that were not taken are fewer bytes than the limit, or `stop` says that it does not matter any more.
-    /// What was asked for is small, what it answers may not be: so a read thread asks before each answer.
+    /// Blocks until the untaken responses are below the byte limit or `should_stop` returns true. A
+    /// small request can have a large response, so read threads call this before each request.
     pub fn wait_for_answers_room(&self, stop: &dyn Fn() -> bool) {
         let mut answers = self.answers.lock();
         while self.answers_bytes.load(Ordering::Relaxed) >= self.answers_bytes_max
@@ -214,7 +223,8 @@ impl Queues {
         }
     }
 
-    /// The answer to a request that has reserved so many bytes, or to none that has (refused at the door).
+    /// Queues a response and releases the request's `reserved` bytes. `reserved` is `None` if the
+    /// request was rejected without a reservation.
     pub fn push_answer(&self, answer: Answer, reserved: Option<usize>) {
         let bytes = answer.finish();
         let mut answers = self.answers.lock();
@@ -230,7 +240,7 @@ impl Queues {
         self.wake();
     }
 
-    /// As `take_results`, for answers.
+    /// Like `take_results`, for responses.
     pub fn take_answers(&self, out: &mut [u8]) -> i64 {
         let mut answers = self.answers.lock();
         let mut written = 0;
@@ -255,7 +265,8 @@ impl Queues {
     }
 }
 
-/// Copies whole records from `run` to `out`, widening each head by the group. Returns (bytes written, bytes taken).
+/// Copies the results of whole entries from `run` to `out`, adding the group to each header.
+/// Returns (bytes written, bytes consumed).
 fn copy_records(run: &mut ResultRun, out: &mut [u8]) -> (usize, usize) {
     let start = run.taken;
     let mut written = 0;
@@ -277,12 +288,13 @@ fn copy_records(run: &mut ResultRun, out: &mut [u8]) -> (usize, usize) {
     (written, run.taken - start)
 }
 
-/// Length of the record at the front of what the store wrote, head included.
+/// Returns the length, including the header, of the first entry's results in the store's output.
 fn record_bytes(record: &[u8]) -> usize {
     STORE_HEAD_BYTES + u32::from_le_bytes([record[20], record[21], record[22], record[23]]) as usize
 }
 
-/// An answer in the making: head room, then whatever the answerer appends.
+/// A response under construction. `bytes` starts with space for the header, and the producer
+/// appends the payload.
 pub struct Answer {
     tag: u32,
     status: u16,
@@ -298,7 +310,7 @@ impl Answer {
         }
     }
 
-    /// What was written so far gives way to the error.
+    /// Builds an error response, whose payload is the error message.
     pub fn refused(tag: u32, error: &EngineError) -> Answer {
         let mut answer = Answer::new(tag);
         answer.status = error.code.wire();

@@ -1,6 +1,7 @@
-//! What may have to wait for a disk: point reads that memory could not answer, scans, records of the log, parts of snapshots.
+//! The read thread pool, for reads that may wait for the disk: point reads that miss the cache,
+//! scans, log records and snapshot parts.
 //!
-//! Requests are answered by a few threads, in any order; each answer carries the asker's tag.
+//! Requests complete in any order. Each response carries the tag of its request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,28 +17,28 @@ use crate::store::{ReadView, Tier};
 use crate::wal::WalError;
 
 pub(crate) enum Request {
-    /// A `ReadBatch`, over the view that the rest of its turn was read from.
+    /// A `ReadBatch`, on the same read snapshot as the other batches of its `read` call.
     Read { view: ReadView, batch: Vec<u8> },
     /// A `ScanRequest`.
     Scan { group: u32, request: Vec<u8> },
     /// A `ChangeRequest`.
     Changes { group: u32, request: Vec<u8> },
-    /// Keys whose time is over.
+    /// A search for expired keys.
     Expired { group: u32 },
-    /// The size of a stretch of keys.
+    /// Measures the live size of about `bytes` of data, starting at `start_key`.
     Weigh {
         group: u32,
         first: Vec<u8>,
         bytes: usize,
     },
-    /// Records [from, to] of the log, whole ones up to `bytes_max`, at least one.
+    /// Log records `from..=to`: whole records up to `bytes_max`, but at least one.
     Fetch {
         group: u32,
         from: u64,
         to: u64,
         bytes_max: usize,
     },
-    /// A part of a snapshot, about so many bytes.
+    /// One part of a snapshot. `bytes` is its estimated size.
     SnapshotPart {
         id: SnapshotId,
         number: u32,
@@ -46,7 +47,8 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// What it holds until it is answered; what reads much counts as its answer.
+    /// Returns the bytes to reserve while the request is in flight: its own size, or the expected
+    /// response size for bulk reads.
     fn bytes(&self) -> usize {
         match self {
             Request::Read { batch, .. } => batch.len(),
@@ -78,12 +80,12 @@ impl ReadQueue {
         self.wake.notify_all();
     }
 
-    /// Drops what is queued, and with it the views that keep the store open.
+    /// Drops all queued requests, including their read snapshots, which keep the store open.
     pub fn clear(&self) {
         self.jobs.lock().clear();
     }
 
-    /// Queues a request. Too many of them: the answer is ERAFT_OVERLOADED.
+    /// Queues a request. If too many are pending, responds with ERAFT_OVERLOADED instead.
     pub fn ask(&self, request: Request, tag: u32, asker: &Arc<Queues>) {
         let bytes = request.bytes();
         match asker.reserve_answer(bytes) {
@@ -120,7 +122,7 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// Stepped mode: answers the oldest request. False when there is none.
+/// Serves the oldest request in stepped mode. Returns false if there is none.
 pub(crate) fn step(core: &Core) -> bool {
     let job = core.reading.jobs.lock().pop_front();
     let found = job.is_some();
@@ -178,7 +180,7 @@ fn answer(core: &Core, job: Job) {
     job.asker.push_answer(answer, Some(job.bytes));
 }
 
-/// A log's refusal to read, for the one who asked.
+/// Converts a WAL read error into the error that the caller receives.
 fn log_error(error: &WalError) -> EngineError {
     let code = match error {
         WalError::Damaged { .. } => ErrorCode::DataDamaged,

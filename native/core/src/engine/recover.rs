@@ -1,17 +1,20 @@
-//! A cluster has lost the majority of its voters for good: what one survivor has left begins another cluster.
+//! Unsafe recovery: creates a new cluster from one surviving node, after the old cluster has
+//! permanently lost its quorum.
 //!
-//! SAFETY: nothing is lost that the survivor holds.
-//! Claim:   the new state is what the survivor's logs say to their last entries, of all shards that it has a replica of.
-//! Why:     what its store has applied is copied, and all entries behind it are evaluated upon that, whether they are
-//!          known to be committed or not: the lost majority may have confirmed any of them.
-//! Rests:   the caller names the snapshots that have arrived and were not installed, if they go beyond the log of their group.
-//! Checked: tests/engine/recover.rs; test/cli/recover.test.ts.
+//! SAFETY: no data that the survivor holds is lost.
+//! Claim:   for every shard with a replica on the survivor, the new state includes all entries up
+//!          to the end of its log.
+//! Why:     the applied state is copied, and all later entries are applied on top of it, even if
+//!          they are not known to be committed. The lost quorum may have committed any of them.
+//! Assumes: the caller lists every snapshot that was received but not installed and that is ahead
+//!          of its group's log.
+//! Tested:  tests/engine/recover.rs; test/cli/recover.test.ts.
 //!
-//! SAFETY: the survivor stays a member of its old cluster, until another folder takes its place.
-//! Claim:   whoever gives up, or is interrupted, can start it as before.
-//! Why:     an entry that is not committed may still be replaced in the old cluster, so it is applied in the store of a
-//!          new folder (`succession`), and not in the old one.
-//! Checked: the same.
+//! SAFETY: the survivor remains a valid member of the old cluster until the directory swap.
+//! Claim:   after an aborted or interrupted recovery, the survivor can be started as before.
+//! Why:     the old cluster may still replace uncommitted entries, so they are applied only to the
+//!          store of a new directory (`dir_swap`), never to the old store.
+//! Tested:  the same tests.
 
 use std::path::PathBuf;
 
@@ -28,15 +31,18 @@ use super::succession;
 use crate::snapshot::{Reader, SnapshotId};
 use crate::store::{Applied, Scope, Store, Successor};
 
-/// Of rows at once.
+/// The bytes of rows that are copied in one write.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Makes a folder for a new cluster out of all that `survivor` holds, with `conf` as its membership. It takes the place
-/// of the survivor's folder when that is opened the next time. Returns where the old data are kept then. Blocks.
+/// Builds the data directory of a new cluster from all data of `survivor`, with the configuration
+/// `conf`. It replaces the survivor's directory at the next start. Returns the path at which the
+/// old data will be kept. Blocks.
 ///
-/// `snapshots`: those of the survivor that go beyond the log of their group. Folder, replica and founders of `options` are ignored.
+/// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
+/// `node_id` and `bootstrap_id` of `options` are ignored.
 ///
-/// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL: nothing was changed
+/// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
+///   is changed then
 pub fn recover_folder(
     survivor: &Engine,
     snapshots: &[SnapshotId],
@@ -52,7 +58,7 @@ pub fn recover_folder(
         let identity = *core.identity.lock();
         let kept = core.dir.join(succession::KEPT_FOLDER);
         if identity.blank && succession::exists(&*core.fs, &kept)? {
-            return Ok(kept); // an interrupted call has come so far
+            return Ok(kept); // an interrupted earlier call already did the work
         }
         let groups = core.store.groups();
         let applied = groups.iter().map(|group| core.store.applied(*group));
@@ -65,7 +71,8 @@ pub fn recover_folder(
             ..options
         };
         let mut origin: [u8; 16] = options.drawn();
-        origin[..8].fill(0); // the first half of the founders stays: it tells what kind of cluster this is
+        // Preserve the first half of the bootstrap id, which identifies the kind of cluster.
+        origin[..8].fill(0);
         begin_cluster(options, origin, |store| {
             let whole = store.successor();
             for shard in &mut shards(core, snapshots)? {
@@ -82,21 +89,22 @@ pub fn recover_folder(
     })
 }
 
-/// What the survivor has of one shard.
+/// The survivor's data for one shard.
 struct Shard {
     group: u32,
     scope: Scope,
-    /// A snapshot that goes beyond all else that there is of it.
+    /// A snapshot that is newer than the shard's store and log.
     arrived: Option<Reader>,
 }
 
-/// In the order of their keys; of two that begin at the same one, the older one first: the other has taken the keys from it.
+/// Lists the shards in key order. Of two shards with the same start key, the older one comes first,
+/// so that the newer one, which took over the keys, overwrites it.
 fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<Shard>, EngineError> {
     let mut shards = Vec::new();
     for id in snapshots {
         let found = core.snapshots.catalog.lock().find(id).cloned();
         let Some(found) = found else {
-            return Err(EngineError::bad_request("there is no such snapshot"));
+            return Err(EngineError::bad_request("the snapshot does not exist"));
         };
         let reader = Reader::open(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
         shards.push(Shard {
@@ -107,7 +115,7 @@ fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<Shard>, EngineErr
     }
     let mut groups = core.store.groups();
     if !groups.contains(&DEFAULT_GROUP) {
-        groups.push(DEFAULT_GROUP); // the log may have everything
+        groups.push(DEFAULT_GROUP); // its data may be entirely in the log
     }
     groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
     shards.extend(groups.into_iter().map(|group| Shard {
@@ -119,7 +127,8 @@ fn shards(core: &Core, snapshots: &[SnapshotId]) -> Result<Vec<Shard>, EngineErr
     Ok(shards)
 }
 
-/// Puts all of the shard into a store, as a group of the same number. Splits that its log still holds make further ones there.
+/// Copies the shard into `store` under the same group id. Replaying its log may create further
+/// groups there through splits.
 fn take_over(
     core: &Core,
     store: &Store,
@@ -136,11 +145,11 @@ fn take_over(
     replay(&core.wal, store, shard.group, last)
 }
 
-/// What is applied.
+/// Copies the group's applied state into `store`.
 fn copy(core: &Core, store: &Store, group: u32, successor: &Successor) -> Result<(), EngineError> {
     let Some(mut export) = core.store.export(group) else {
         let (scope, applied) = (Scope::default(), Applied::default());
-        return succeed(store, group, successor, scope, applied); // the log has everything
+        return succeed(store, group, successor, scope, applied); // all data is in the log
     };
     let mut ended = false;
     while !ended {

@@ -1,16 +1,19 @@
-//! Large files that were removed go back to the file system in pieces.
+//! Frees the space of large deleted files gradually.
 //!
-//! RocksDB removes the files that a compaction has read, 64 MiB each, and a snapshot goes when there is a newer one. What that
-//! costs at once is told in `sys/shrinking.rs`. So large files are held open here: whoever removes one removes its name, and the
-//! bytes go as `Removed` shortens it.
+//! RocksDB deletes 64 MiB files after each compaction, and old snapshots are deleted too. Freeing
+//! that much at once stalls the file system (see `sys/shrinking.rs`). This thread therefore keeps
+//! large files open, so that deleting one only unlinks it. `FileReclaimer` then truncates the file
+//! in small steps.
 //!
-//! SAFETY: a file that is in use is shortened.
-//! Claim:   only bytes that no name leads to any more are taken away.
-//! Why:     a file without a name (no link) never gets one again. Who still reads it had it open before, and nobody here
-//!          removes a name before the last reader is gone: RocksDB keeps a file as long as a version or an iterator has it, and
-//!          a snapshot that is read is held (`snapshots/catalog.rs`). Another process that reads one just then finds it cut off.
-//! Rests:   the log's own segments are not held here (`wal/spares.rs`).
-//! Checked: below.
+//! SAFETY: a file that is in use is never truncated.
+//! Claim:   only files without any link are truncated.
+//! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
+//!          only after its last reader has finished. RocksDB keeps a file while a version or an
+//!          iterator references it, and a snapshot is held while it is read
+//!          (`snapshots/catalog.rs`). Another process that still has the file open does see it
+//!          truncated.
+//! Assumes: WAL segments are not handled here (see `wal/spares.rs`).
+//! Tested:  the test below.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -25,18 +28,18 @@ use super::core::Core;
 use super::snapshots;
 use crate::sys::{PIECE_BYTES, Shrinking, restrict};
 
-/// How often to look for new files, and for removed ones.
+/// How often to scan for new and unlinked files.
 const LOOK: Duration = Duration::from_millis(500);
-/// Between two pieces.
+/// The pause between two truncation steps.
 const REST: Duration = Duration::from_millis(6);
-/// Smaller files take no time to speak of.
+/// Smaller files are cheap to delete, and are ignored.
 const LARGE_BYTES: u64 = 8 * PIECE_BYTES;
-/// Descriptors that this takes at most.
+/// Maximum number of file descriptors held open.
 const HELD_MAX: usize = 256;
-/// Files that wait to be shortened; more go at once.
+/// Maximum number of files waiting to be truncated. Beyond that, the oldest are freed at once.
 const WAITING_MAX: usize = 32;
 
-/// What wakes the thread when the engine stops.
+/// Wakes the reclaim thread when the engine stops.
 #[derive(Default)]
 pub(crate) struct Stopping {
     lock: Mutex<()>,
@@ -50,7 +53,8 @@ impl Stopping {
     }
 }
 
-/// Body of the thread. Returns when the engine stops; what is left then goes at once.
+/// Body of the reclaim thread. Returns when the engine stops, which frees the remaining files at
+/// once.
 pub(crate) fn run(core: &Core) {
     let mut removed = Removed::new(vec![core.dir.join("store"), snapshots::folder(&core.dir)]);
     while !core.stopped() {
@@ -85,7 +89,8 @@ impl Removed {
         }
     }
 
-    /// Takes hold of files that are new, and finds those that have no name any more. What cannot be looked at is left alone.
+    /// Queues unlinked files for truncation, and opens new large files. Skips files that cannot be
+    /// accessed.
     fn look(&mut self) {
         let gone: Vec<_> = self
             .held
@@ -146,7 +151,7 @@ mod tests {
         fs::rename(&link, dir.path().join("x").with_extension("tiny")).unwrap();
         removed.look();
         assert!(!removed.shrinking.give_back());
-        assert_eq!(bytes(), LARGE_BYTES, "it has another name");
+        assert_eq!(bytes(), LARGE_BYTES, "the file still has another link");
 
         fs::remove_file(dir.path().join("x.tiny")).unwrap();
         removed.look();

@@ -1,4 +1,4 @@
-//! What a log holds, applied upon a store where nobody else is at work.
+//! Synchronously replays a group's log into a store that no other thread is using.
 
 use super::core::store_error;
 use super::error::{EngineError, ErrorCode};
@@ -6,10 +6,10 @@ use crate::record;
 use crate::store::{ApplyMode, Store, StoreError};
 use crate::wal::Wal;
 
-/// Of log entries at once.
+/// The bytes of log entries that are read and applied at a time.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Applies the group's entries behind those that are, up to `last`.
+/// Applies the group's entries from its applied index + 1 up to `last`.
 ///
 /// @throws ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<(), EngineError> {
@@ -29,7 +29,7 @@ pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<
                 other => store_error(&other),
             })?;
         if applied.index < next {
-            return Err(refusal(next, ErrorCode::DataDamaged, "it is not there"));
+            return Err(refusal(next, ErrorCode::DataDamaged, "the entry is missing"));
         }
         next = applied.index + 1;
     }
@@ -39,9 +39,9 @@ pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<
 fn refusal(from: u64, code: ErrorCode, why: &str) -> EngineError {
     EngineError::told(
         code,
-        &format!("the log cannot be applied from entry {from} on"),
+        &format!("cannot replay the log from entry {from}"),
         why,
-        "use the newest eraft that this replica has run; if the log is damaged, another survivor or a backup",
+        "use the newest version of eraft that this node has run; if the log is corrupt, use another surviving node or a backup",
         "nothing was changed",
     )
 }

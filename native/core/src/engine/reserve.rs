@@ -1,17 +1,21 @@
-//! A file without meaning, whose space is there when the disk is full: to open the folder, and to write what is in memory.
+//! The reserve file: a ballast file that is deleted to free space when the disk is full, so that
+//! the node can still start and flush.
 //!
-//! To open a folder takes some space: RocksDB writes down which files it has, and the log begins a segment. Without it a cluster
-//! whose disks are full would have no leader after a restart, and nobody could read. So the file goes first at each opening, and
-//! is made anew at its end, as large as is possible then.
+//! Opening a data directory needs some space, for RocksDB's manifest and a new WAL segment. Without
+//! it, a cluster with full disks could not elect a leader after a restart, or serve reads. The file
+//! is therefore deleted at the start of `open`, and created again at the end, as large as space
+//! allows.
 //!
-//! SAFETY: reads while the disks of a cluster are full.
-//! Claim:   what is committed is applied, so that linearizable reads are answered.
-//! Why:     applying needs memory alone, until RocksDB has to write a whole memtable. If that fails, it takes nothing any more. So as
-//!          long as the store takes writes, as much space is kept here as it has in memory; and when the disk runs out
-//!          (`is_low`), that is used for one last flush, and no new writes are accepted before the space is kept again. What
-//!          still comes then has an empty memtable.
-//! Not:     whoever fills the disk in the moment between, or the second in which the store has taken more than was kept.
-//! Checked: tests/engine/disks.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
+//! SAFETY: reads keep working while the disks of a cluster are full.
+//! Claim:   committed entries are still applied, so linearizable reads complete.
+//! Why:     applying needs only memory until RocksDB must flush a full memtable; if that flush
+//!          fails, RocksDB rejects all writes. While the store accepts writes, the reserve is
+//!          therefore kept as large as the unflushed data. When the disk runs low (`is_space_low`),
+//!          the reserve is released for one last flush, and new writes are rejected until it is
+//!          restored. Entries that are already in flight go into an empty memtable.
+//! Limits: another process may take the released space before the flush, and the memtable may
+//! briefly outgrow the reserve.
+//! Tested:  tests/engine/disks.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -19,13 +23,12 @@ use std::path::Path;
 use crate::sys::{self, FileSystem, Open};
 
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// To open the folder.
+/// The space needed to open the data directory.
 pub(super) const RESERVE_BYTES: u64 = 1024 * 1024;
 const RESERVE_BYTES_LEAST: u64 = 64 * 1024;
-/// It grows by so much at once.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// How much to keep while the store has so much in memory.
+/// Returns the target size of the reserve for a store with this much unflushed data.
 pub(super) fn wanted_bytes(in_memory: u64) -> u64 {
     match in_memory {
         0..RESERVE_BYTES => RESERVE_BYTES,
@@ -33,17 +36,19 @@ pub(super) fn wanted_bytes(in_memory: u64) -> u64 {
     }
 }
 
-/// Does the space that is left, besides the reserve, no longer suffice for what is in memory?
+/// Returns true if the free space, not counting the reserve, is too small to flush the store.
 pub(super) fn is_low(dir: &Path, in_memory: u64) -> bool {
     in_memory >= RESERVE_BYTES && sys::free_bytes(dir).is_some_and(|free| free < in_memory)
 }
 
-/// Gives the space back, for what is to be written now.
+/// Deletes the reserve file to free its space.
 pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
-    let _ = fs.remove(&dir.join(RESERVE_FILE)); // there is none, or opening says what is wrong
+    // Ignore errors: either the file does not exist, or `open` will report the underlying problem.
+    let _ = fs.remove(&dir.join(RESERVE_FILE));
 }
 
-/// Takes so much space again, or as much as there is. Returns how much that is. Never an error: it is a help, no more.
+/// Creates the reserve file with `target` bytes, halving the size until it fits. Returns the bytes
+/// reserved, which may be 0. Never fails, because the reserve is best effort.
 pub(crate) fn keep(fs: &dyn FileSystem, dir: &Path, wanted: u64) -> u64 {
     let mut bytes = wanted;
     while bytes >= RESERVE_BYTES_LEAST {
@@ -62,7 +67,7 @@ fn take(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
     file.allocate(bytes)?;
     let mut at = file.len()?;
     if at < bytes {
-        // This file system cannot reserve.
+        // This file system does not support preallocation, so write zeros.
         let zeros = vec![0; RESERVE_BYTES as usize];
         while at < bytes {
             let piece = RESERVE_BYTES.min(bytes - at);

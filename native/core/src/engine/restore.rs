@@ -1,12 +1,16 @@
-//! A data folder made of a backup: a new replica of a new cluster that begins with the backup's state.
+//! Restores a backup into a new data directory, for a node of a new cluster.
 //!
-//! SAFETY: a folder is not taken for a replica before all of the backup is in it.
-//! Claim:   after a crash the folder is empty, or is refused, or opens as the restored replica.
-//! Why:     the file is verified before the folder exists. Then a mark is made durable, then the store with the backup's state, and
-//!          the identity last: a folder with a mark and without identity is refused, and can be restored into again. One with
-//!          both is complete, and opening it removes the mark before anything is served.
-//! Rests:   `Store::count_as`, whose note has the log begin behind the backup; the folder was empty, which is checked under its lock.
-//! Checked: tests/engine/restore.rs, where the power fails at every file operation.
+//! SAFETY: a partly restored directory is never opened as a node.
+//! Claim:   after a crash the directory is empty, is rejected by `open`, or opens with the complete
+//!          backup.
+//! Why:     the backup is verified before the directory is created. Then three things become
+//!          durable in order: the marker file, the store, and the identity file. A directory with
+//!          the marker but no identity is rejected, and can be restored into again. A directory
+//!          with both is complete, and `open` removes the marker before serving.
+//! Assumes: the store saves the log base together with the restored state (`start_new_history`), so
+//!          the log starts after the backup; the directory was empty, which is checked under its
+//!          lock.
+//! Tested:  tests/engine/restore.rs, with a power loss at every file operation.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,24 +31,26 @@ use crate::snapshot::{CONF_BYTES_MAX, Reader};
 use crate::store::{Applied, LogBase, Store, Successor};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
-/// There while a backup is being restored.
+/// The marker file that exists while a restore is in progress.
 pub const RESTORING_FILE: &str = "restoring";
 
-/// A restored cluster counts on from far behind its backup. The old cluster has gone on meanwhile, and a revision that somebody
-/// remembers of it, as an ETag or in a condition, must not name another value here.
+/// A restored cluster's revisions start this far above the backup's. The old cluster kept running
+/// after the backup, and a revision that a client remembers from it (as an ETag or in a condition)
+/// must not match a different value here.
 const REVISIONS_SKIPPED: u64 = 1 << 32;
-/// JavaScript holds integers up to twice this exactly.
+/// Half of 2^53, the limit of JavaScript's exact integers.
 const NEXT_REVISION_MAX: u64 = 1 << 52;
 
-/// Makes the folder of `options`, which must be absent or empty, out of the backup `file`: with the given replica and founders,
-/// and `conf` as its membership. Revisions go on far behind those of the backup. Blocks.
+/// Restores the backup `file` into `options.dir`, which must be missing or empty. The node gets the
+/// ids in `options` and the configuration `conf`. Blocks.
 ///
-/// @throws ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION (nothing was touched then), ERAFT_CONFIG, ERAFT_IO, ERAFT_DISK_FULL
+/// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
+///   ERAFT_IO, ERAFT_DISK_FULL
 pub fn restore_folder(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
     if options.founders.is_none() {
         return Err(EngineError::new(
             ErrorCode::Config,
-            "a restored folder needs the founders of its cluster",
+            "a restore requires the bootstrap id of the new cluster",
         ));
     }
     let fs = files_of(&options)?;
@@ -61,7 +67,7 @@ pub fn restore_folder(file: &Path, conf: Vec<u8>, options: Options) -> Result<()
         &conf,
         file,
     )?;
-    let id = shards[0].header().id; // no other backup begins with this snapshot
+    let id = shards[0].header().id; // unique to this backup
     begin_cluster(options, id, |store| {
         let whole = store.successor();
         for shard in &mut shards {
@@ -83,14 +89,14 @@ fn files_of(options: &Options) -> Result<Arc<dyn FileSystem>, EngineError> {
     })
 }
 
-/// A backup of some of the keys is no store.
+/// Checks that the snapshots cover every key exactly once.
 fn check_whole(shards: &[Reader], of: &Path) -> Result<(), EngineError> {
     let Some(missing) = missing(shards) else {
         return Ok(());
     };
     Err(EngineError::told(
         ErrorCode::DataDamaged,
-        &format!("cannot make a store of {}", of.display()),
+        &format!("cannot restore {}", of.display()),
         &format!("the backup is incomplete: {missing}"),
         "use another backup",
         "nothing was changed",
@@ -98,23 +104,25 @@ fn check_whole(shards: &[Reader], of: &Path) -> Result<(), EngineError> {
     .with_cause(Cause::InvalidBackup(missing)))
 }
 
-/// Can another cluster begin with this state, and with `conf` as its membership?
+/// Checks that a new cluster can start from this state with the configuration `conf`. `source` is
+/// used in messages.
 pub(super) fn check_next(applied: Applied, conf: &[u8], of: &Path) -> Result<(), EngineError> {
     let refuse = |why: String| Err(EngineError::new(ErrorCode::Config, why));
     if conf.len() > CONF_BYTES_MAX {
-        return refuse("the membership is too large".to_owned());
+        return refuse("the membership configuration is too large".to_owned());
     }
     if applied.revision >= NEXT_REVISION_MAX {
         let of = of.display();
         return refuse(format!(
-            "{of} has used up its revisions, and cannot be restored"
+            "cannot restore {of}: its revision has reached the limit of 2^52"
         ));
     }
     Ok(())
 }
 
-/// Makes the folder of `options`, which must be absent or empty, that of a replica of a new cluster. `fill` puts the state
-/// into its store, and returns the membership. `origin`, a random id, tells this cluster from others of the same founders.
+/// Formats `options.dir`, which must be missing or empty, for a node of a new cluster. `populate`
+/// writes the initial state to the store and returns the configuration. The random id `origin`
+/// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn begin_cluster(
     options: Options,
     origin: [u8; 16],
@@ -147,7 +155,7 @@ pub(super) fn begin_cluster(
     Ok(())
 }
 
-/// All of a snapshot, as the state of this group.
+/// Verifies and loads a whole snapshot, and makes it the state of `group`.
 pub(super) fn fill(
     store: &Store,
     group: u32,
@@ -168,7 +176,8 @@ pub(super) fn fill(
         .map_err(|e| store_error(&e))
 }
 
-/// The state is the beginning of another cluster, which gets an id of its own, and a log that begins behind it.
+/// Turns the loaded state into the start of a new cluster: skips revisions, clears the cluster id,
+/// and records that the log starts after the applied index.
 fn count_on(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
     let before = store.applied(DEFAULT_GROUP);
     let applied = Applied {
@@ -182,7 +191,7 @@ fn count_on(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
         .map_err(|e| store_error(&e))
 }
 
-/// The folder is a replica's from here on.
+/// Durably removes the marker file, which completes the restore.
 pub(super) fn complete(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     let path = dir.join(RESTORING_FILE);
     fs.remove(&path)
@@ -190,7 +199,7 @@ pub(super) fn complete(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineErro
         .map_err(|e| io_error(&path, &e))
 }
 
-/// What may be in the folder, and where.
+/// Lists the files in the data directory and its known subdirectories, except for the lock file.
 fn files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let mut found = Vec::new();
     for folder in [
@@ -209,8 +218,8 @@ fn files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
     Ok(found)
 }
 
-/// Removes what a restore has left that did not come to its end, for want of space, say. Nobody has used any of it: opening a
-/// complete folder removes the mark first.
+/// Deletes the remains of an interrupted restore, if the marker file exists. That data was never
+/// served, because `open` removes the marker first.
 fn clear_unfinished(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     let files = files(fs, dir)?;
     let mark = dir.join(RESTORING_FILE);
@@ -221,7 +230,8 @@ fn clear_unfinished(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> 
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path, &error)),
         _ => Ok(()),
     };
-    // Without it the folder is refused, whatever else is there, and can be restored into again.
+    // Delete the identity first. Without it, `open` rejects the directory and a restore can be
+    // retried.
     remove(&dir.join(IDENTITY_FILE))?;
     fs.sync_dir(dir).map_err(|e| io_error(dir, &e))?;
     for path in files.iter().filter(|path| **path != mark) {
@@ -231,14 +241,14 @@ fn clear_unfinished(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> 
 }
 
 fn check_empty(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    let unwritten = dir.join(format!("{RESTORING_FILE}.tmp")); // of a mark for which there was no space
+    let unwritten = dir.join(format!("{RESTORING_FILE}.tmp")); // left if writing the marker failed
     match files(fs, dir)?.iter().find(|path| **path != unwritten) {
         None => Ok(()),
         Some(path) => Err(EngineError::told(
             ErrorCode::Config,
-            &format!("cannot restore into {}: it is not empty", dir.display()),
-            &format!("it holds {}", path.display()),
-            "use an empty folder, or one that does not exist yet",
+            &format!("cannot restore into {}: the directory is not empty", dir.display()),
+            &format!("it contains {}", path.display()),
+            "use an empty directory, or one that does not exist yet",
             "nothing was changed",
         )),
     }

@@ -1,4 +1,4 @@
-//! Bit rot on an in-memory disk: what was acknowledged changes while nobody looks.
+//! Fault injection: flips bits in durable WAL frames on an in-memory disk.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,19 +8,21 @@ use super::error::{EngineError, ErrorCode};
 use crate::sys::{MemoryFileSystem, Random};
 use crate::wal::{FramePlace, durable_frames};
 
-/// Bits that rot at once, at most. So few are always found: CRC32C tells any three in a record.
+/// Maximum number of bits flipped at a time. CRC32C always detects up to three flipped bits in a
+/// record.
 const BITS_MAX: u64 = 3;
 
-/// Changes a few bits in one frame of a log on the disk of this name, chosen by `seed` among those of which something behind
-/// them says that they were durable. Returns what was done, in one line; '' when there is no such frame.
+/// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame among those that
+/// later WAL data proves to be durable. Returns a one-line description, or an empty string if there
+/// is no such frame.
 ///
-/// @throws ERAFT_DATA_LOCKED while somebody has the disk open
+/// @throws ERAFT_DATA_LOCKED if the disk is open
 pub fn rot_memory(name: &str, seed: u64) -> Result<String, EngineError> {
     let files = disk::disk(name)?.files;
     if files.is_locked() {
         return Err(EngineError::new(
             ErrorCode::DataLocked,
-            format!("the disk '{name}' is open, and rots only while it is not"),
+            format!("cannot inject bit rot into the disk '{name}' while it is open"),
         ));
     }
     let frames = frames_on(&files)?;
@@ -51,7 +53,7 @@ fn frames_on(files: &MemoryFileSystem) -> Result<Vec<FramePlace>, EngineError> {
         .iter()
         .filter(|path| path.extension().is_some_and(|name| name == "log"));
     let folders: BTreeSet<&Path> = segments.filter_map(|path| path.parent()).collect();
-    let looked_at = files.copy(); // so that looking counts as no operation
+    let looked_at = files.copy(); // a copy, so reads are not counted as operations
     let mut frames = Vec::new();
     for folder in folders {
         let found = durable_frames(&looked_at, folder)

@@ -1,20 +1,24 @@
-//! A folder that was made inside another one takes its place, and keeps what was there.
+//! The directory swap that ends an unsafe recovery: a new data directory, built inside the old one,
+//! replaces its contents.
 //!
 //! ```text
-//! recovering/        being made; what an interruption leaves of it is made anew
-//! recovered/         complete: whoever opens the folder puts it in place first
-//! before-recovery/   what was in the folder; nobody needs it any more
+//! recovering/        being built; deleted and rebuilt after an interruption
+//! recovered/         complete; the next start swaps it in
+//! before-recovery/   the old contents, which eraft no longer needs
 //! ```
-//! All of it stays within the folder, which may be a file system of its own, and the only place where eraft may write.
+//! Everything stays inside the data directory, which may be a mount point and the only place where
+//! eraft can write.
 //!
-//! SAFETY: either the old folder is there or the new one, whenever the power fails.
-//! Claim:   who opens the folder gets all of the old replica, or all of the new one.
-//! Why:     one rename decides, from `recovering` to `recovered`, when all in it is durable. Until then the old parts
-//!          are untouched. From then on, whoever opens the folder first moves the old parts away, and then the new ones
-//!          into their place, each time the identity last, when the rest is durable. So the place of the old identity
-//!          tells how far an interrupted opening has come.
-//! Rests:   the folder's lock; `before-recovery` does not exist when it begins (`prepare`).
-//! Checked: tests/engine/recover.rs, which is interrupted before each of the operations.
+//! SAFETY: the swap is atomic, even on power loss.
+//! Claim:   `open` sees either all of the old data or all of the new data.
+//! Why:     the commit point is the rename of `recovering` to `recovered`, after its contents are
+//!          durable. Until then the old files are untouched. Afterwards, `open` first moves the old
+//!          files out and then the new files in. In both moves the identity file goes last, once
+//!          the other renames are durable. The location of the old identity file therefore shows
+//!          how far an interrupted swap got.
+//! Assumes: the directory lock is held; `before-recovery` does not exist at the start (`prepare`
+//!          checks this).
+//! Tested:  tests/engine/recover.rs, which interrupts the swap before each operation.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,10 +35,10 @@ use crate::sys::FileSystem;
 
 const MADE_FOLDER: &str = "recovering";
 const DECIDED_FOLDER: &str = "recovered";
-/// Where the old parts are kept.
+/// The subdirectory in which the old data is kept.
 pub const KEPT_FOLDER: &str = "before-recovery";
 
-/// All that belongs to a replica, besides its identity.
+/// All files and subdirectories of a node, except for the identity file.
 const PARTS: [&str; 6] = [
     LOG_FOLDER,
     STORE_FOLDER,
@@ -44,9 +48,9 @@ const PARTS: [&str; 6] = [
     RESTORING_FILE,
 ];
 
-/// Where a folder can be made that is to take the place of `dir`.
+/// Checks that `dir` can be swapped, and returns the path at which to build the new directory.
 ///
-/// @throws ERAFT_CONFIG when that cannot be
+/// @throws ERAFT_CONFIG if a swap is not possible
 pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, EngineError> {
     let refuse = |why: &str, remedy: &str| {
         let what = format!("cannot recover {}", dir.display());
@@ -61,15 +65,15 @@ pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, Engine
     };
     let kept = dir.join(KEPT_FOLDER);
     if exists(fs, &kept)? {
-        let why = "it still keeps what was there before an earlier recovery";
+        let why = "it still contains the old data from an earlier recovery";
         let remedy = format!("delete {}, or move it elsewhere", kept.display());
         return refuse(why, &remedy);
     }
     let device = |path: &Path| fs.id(path).map(|id| id.0).map_err(|e| io_error(path, &e));
     for part in [LOG_FOLDER, STORE_FOLDER] {
         if device(&dir.join(part))? != device(dir)? {
-            let why = format!("its {part} is on another file system, so it cannot be exchanged");
-            let remedy = "copy the whole folder to one file system, and recover the copy";
+            let why = format!("its {part} directory is on another file system, so it cannot be moved by a rename");
+            let remedy = "copy the whole data directory to one file system, and recover the copy";
             return refuse(&why, remedy);
         }
     }
@@ -78,26 +82,26 @@ pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, Engine
     Ok(made)
 }
 
-/// It was not completed, for want of space, say: what there is of it goes now, or before the next attempt.
+/// Deletes an incomplete new directory. If that fails, the next `prepare` deletes it.
 pub(super) fn give_up(dir: &Path) {
     let _ = remove_folder(&dir.join(MADE_FOLDER));
 }
 
-/// The folder that was made is complete: from here on it is the one.
+/// Commits the swap, once the new directory is complete and durable.
 pub(super) fn decide(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     fs.rename(&dir.join(MADE_FOLDER), &dir.join(DECIDED_FOLDER))
         .and_then(|()| fs.sync_dir(dir))
         .map_err(|e| io_error(dir, &e))
 }
 
-/// Is there a folder that is to take the place of this one?
+/// Returns true if a committed swap is waiting to be completed.
 pub(super) fn is_decided(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     exists(fs, &dir.join(DECIDED_FOLDER))
 }
 
-/// Puts it there; does nothing when there is none. The caller holds the lock of `dir`.
+/// Completes a committed swap, if there is one. The caller must hold the lock of `dir`.
 ///
-/// @throws ERAFT_IO: the next call goes on
+/// @throws ERAFT_IO; the next call resumes the swap
 pub fn take_place(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     if !is_decided(fs, dir)? {
         return Ok(());
@@ -121,7 +125,7 @@ fn move_parts(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), EngineE
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(io_error(&from.join(part), &error));
                 }
-                _ => {} // it is there, or was moved before
+                _ => {} // moved now, moved earlier, or never existed
             }
         }
         for folder in [to, from] {

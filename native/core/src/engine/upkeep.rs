@@ -1,10 +1,12 @@
-//! What is done beside the work: flushing the store, and forgetting the log behind what is flushed.
+//! Background maintenance: flushes the store, compacts the log, and manages the reserve file.
 //!
-//! SAFETY: the log is never truncated past what the store has flushed (rule 5).
-//! Claim:   a crash right after any truncation finds every record behind the store's index in the log.
-//! Why:     `truncate` is asked for min(what the owner allows, flushed index as read from the persisted tier).
-//! Rests:   `Store::flushed` never runs ahead of the disk.
-//! Checked: tests/engine/crash.rs, which crashes between any two steps.
+//! SAFETY: the log is never compacted past the store's flushed index (safety rule 5).
+//! Claim:   after a crash at any time, the log contains every entry after the store's applied
+//!          index.
+//! Why:     `compact_logs` uses the minimum of the index that the caller allows and the flushed
+//!          index, which is read from RocksDB's persisted tier.
+//! Assumes: `Store::flushed` never runs ahead of the disk.
+//! Tested:  tests/engine/crash.rs, which crashes between any two steps.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,27 +21,29 @@ use super::error::{EngineError, ErrorCode};
 use super::reserve;
 use crate::store::StoreError;
 
-/// RocksDB also flushes by itself when a memtable is full: how often to look.
+/// How often maintenance runs without a request. Polling is needed because RocksDB also flushes on
+/// its own when a memtable is full.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Upkeep {
     asked: Mutex<Asked>,
     wake: Condvar,
-    /// Groups whose owners allow more to be forgotten than the store has flushed, or than was looked at.
+    /// Groups whose logs have not yet been compacted as far as the caller allows.
     truncating: Mutex<FxHashSet<u32>>,
-    /// Log bytes evaluated since the last flush was asked for.
+    /// Log bytes executed since this counter last triggered a flush.
     unflushed_bytes: AtomicU64,
-    /// When a flush that found no space is tried again, on the engine's clock, ms; 0: there was none.
+    /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
+    /// pending.
     again_ms: AtomicU64,
     pub apply_runs: AtomicU64,
     pub flush_runs: AtomicU64,
     pub flush_refusals: AtomicU64,
-    /// What the store had taken since its last flush when the space was last looked at.
+    /// The store's `written_bytes` at the last check of free space.
     looked_bytes: AtomicU64,
-    /// Held by whoever writes the file of openings: the JavaScript thread does, too.
+    /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
     pub openings_file: Mutex<()>,
-    /// Bytes of the store on disk, as last looked at.
+    /// The store's size on disk at the last maintenance run.
     pub store_bytes: AtomicU64,
 }
 
@@ -51,7 +55,7 @@ struct Asked {
     space: bool,
 }
 
-/// The space on the disk is looked at again when so much more is in memory.
+/// Free space is checked again after this many bytes have been written to the store.
 const SPACE_LOOK_BYTES: u64 = 1024 * 1024;
 
 impl Upkeep {
@@ -65,20 +69,21 @@ impl Upkeep {
         self.wake.notify_all();
     }
 
-    /// More of the group's log may go, or all of it has.
+    /// Schedules compaction of the group's log, and cleanup of obsolete snapshots.
     pub fn ask_truncate(&self, group: u32) {
         self.truncating.lock().insert(group);
         self.asked.lock().truncate = true;
         self.wake.notify_all();
     }
 
-    /// What is noted of openings has changed.
+    /// Schedules a write of the incarnations file.
     pub fn ask_openings(&self) {
         self.asked.lock().openings = true;
         self.wake.notify_all();
     }
 
-    /// The store has taken a write: is there still space for what it has in memory? New writes are refused as soon as there is not.
+    /// Called after each store write. Checks that the disk still has space to flush the memtables;
+    /// if not, new writes are rejected.
     pub fn stored(&self, core: &Core) {
         let written = core.store.written_bytes();
         let looked = self.looked_bytes.load(Ordering::Relaxed);
@@ -101,9 +106,9 @@ impl Upkeep {
         }
     }
 
-    /// Between half of `most` and all of it, drawn for each flush. Replicas get the same writes: with one size they would all flush
-    /// in the same moment, and no majority would be left that has time.
-    /// A simulation has no use for that: its flushes take no time.
+    /// Returns a flush threshold between `max / 2` and `max` that changes with each flush. Replicas
+    /// receive the same writes, so with a fixed threshold they would all flush at once and no fast
+    /// quorum would remain. In-memory disks use `max`, because their flushes take no time.
     fn drawn(&self, core: &Core, most: u64) -> u64 {
         if core.options.memory.is_some() {
             return most;
@@ -114,7 +119,7 @@ impl Upkeep {
         most - hasher.finish() % (most / 2).max(1)
     }
 
-    /// Counts evaluated log bytes; asks for a flush when there are enough since the last one.
+    /// Counts executed log bytes, and requests a flush when they reach the threshold.
     pub fn evaluated(&self, core: &Core, bytes: usize) {
         let unflushed = self
             .unflushed_bytes
@@ -127,17 +132,20 @@ impl Upkeep {
     }
 }
 
-/// SAFETY: a store that had no space once.
-/// Claim:   it says that it is full only as long as it is.
-/// Why:     whoever hears so refuses writes, so that no write comes which would find the space that there is again. So a
-///          flush that found none is tried again by itself, and one that succeeds takes the word back.
-/// Checked: tests/engine/disks.rs, a_store_that_was_full_finds_out_by_itself.
+/// Returns true if it is time to retry a flush that failed on a full disk.
+///
+/// SAFETY: the disk-full state ends when space is available again.
+/// Claim:   the store does not keep reporting a full disk after space has been freed.
+/// Why:     callers reject writes while the disk is reported full, so no write would discover the
+///          free space. The failed flush is therefore retried on a timer, and a successful flush
+///          clears the state.
+/// Tested:  tests/engine/disks.rs, a_store_that_was_full_finds_out_by_itself.
 fn is_due(core: &Core) -> bool {
     let again = core.upkeep.again_ms.load(Ordering::Relaxed);
     again != 0 && core.clock.ms() >= again
 }
 
-/// Body of the upkeep thread. Returns when the engine stops.
+/// Body of the maintenance thread. Returns when the engine stops.
 pub(crate) fn run(core: &Core) {
     while !core.stopped() {
         let asked = {
@@ -159,21 +167,23 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// The last thing that upkeep does: what was noted must not wait for another opening.
+/// Writes any pending change of the incarnations file when the engine closes.
 pub(super) fn finish(core: &Core) {
     if std::mem::take(&mut core.upkeep.asked.lock().openings) {
         write_openings(core);
     }
 }
 
-/// What cannot be noted now is told again when the other replica connects again.
+/// Writes the incarnations file. Errors are ignored, because peers send their incarnations again
+/// when they reconnect.
 fn write_openings(core: &Core) {
     let _writing = core.upkeep.openings_file.lock();
     let openings = core.openings.lock().clone();
     let _ = openings.write(&*core.fs, &core.dir);
 }
 
-/// When the disk runs out, what is in memory is written while there is space for it. True: it is to be flushed now.
+/// Releases the reserve if the disk is running out of space. Returns true if it did, in which case
+/// the store must be flushed now.
 fn use_reserve(core: &Core) -> bool {
     let low = core.reserved.load(Ordering::Relaxed) > reserve::RESERVE_BYTES
         && reserve::is_low(&core.dir, core.store.unflushed_bytes());
@@ -185,7 +195,7 @@ fn use_reserve(core: &Core) -> bool {
     low
 }
 
-/// Keeps as much space as what is in memory needs; or what opening the folder needs, when there is space again.
+/// Grows the reserve file to its target size, as far as free space allows.
 fn keep_reserve(core: &Core) {
     let wanted = match &core.options.memory {
         None => reserve::wanted_bytes(core.store.unflushed_bytes()),
@@ -201,7 +211,7 @@ fn keep_reserve(core: &Core) {
     }
 }
 
-/// Stepped mode: does what was asked for. False when nothing was.
+/// Runs the requested maintenance in stepped mode. Returns false if none was requested.
 pub(crate) fn step(core: &Core) -> bool {
     let asked = std::mem::take(&mut *core.upkeep.asked.lock());
     let flush = asked.flush || is_due(core);
@@ -241,10 +251,10 @@ fn work(core: &Core, flush: bool) {
             return core.fail(
                 EngineError::told(
                     ErrorCode::Failed,
-                    "the store cannot be flushed, and this replica has stopped",
+                    "cannot flush the store; this node has stopped",
                     &error.to_string(),
-                    "check the disk, then start the replica again",
-                    "no confirmed write was lost",
+                    "check the disk, then restart the node",
+                    "no acknowledged write was lost",
                 )
                 .with_cause(Cause::StoreFlushFailed),
             );
@@ -254,7 +264,7 @@ fn work(core: &Core, flush: bool) {
     core.store.expire_views(core.clock.ms());
     let flushed = |group| core.store.flushed(group);
     core.snapshots.expire(core.clock.ms(), &flushed);
-    let _ = core.store.clear_left(); // what cannot go now is tried again
+    let _ = core.store.clear_left(); // retried in the next run
     core.store.pace_compactions();
     core.upkeep
         .store_bytes
@@ -264,7 +274,8 @@ fn work(core: &Core, flush: bool) {
     }
 }
 
-/// Costs what there is to be done, however many groups there are.
+/// Compacts the logs of the groups with a pending request, without visiting the other groups, and
+/// drops obsolete snapshots.
 fn truncate(core: &Core) {
     let waiting = std::mem::take(&mut *core.upkeep.truncating.lock());
     for id in waiting {

@@ -1,28 +1,35 @@
-//! Committed records into the store: evaluated in log order, at once where somebody waits, and written late and in bulk.
+//! Applies committed log entries to the store in two steps. Entries are first *executed* in memory,
+//! in log order, which produces their results. The accumulated apply batch is *written* to RocksDB
+//! later.
 //!
-//! Both are done on the caller's thread while that is quick, else on the apply thread. What each step means, and why results
-//! may be out before anything is written, stands in `store/store.rs`.
+//! Both steps run inline on the caller's thread when they are cheap, and on the apply thread
+//! otherwise. `store/store.rs` explains why results may be returned before the write.
 //!
 //! ```text
-//! mod      what callers ask for, and what of it is done at once
-//! queue    what is left to the apply thread, and who may do it
+//! mod      entry points and the inline fast paths
+//! queue    pending work, and the permits to execute and to write
 //! thread   the apply thread
-//! steps    a piece of either work, and how it may end
+//! steps    one unit of execution or writing, and its error handling
 //! ```
-//! SAFETY: each group's records are evaluated in log order, each once.
-//! Claim:   no record is evaluated before its predecessor, twice, or beside another.
-//! Why:     the right to evaluate is held by whoever does, inline or not, and nobody evaluates inline while a job is queued.
-//!          A call starts behind `group.evaluated`, which moves only after the store has taken the records before.
-//! Rests:   the store takes the records of a call as a whole or not at all; one engine has one apply queue.
-//! Checked: tests/engine/apply.rs, tests/engine/crash.rs.
+//! SAFETY: each group's entries are executed in log order, exactly once.
+//! Claim:   no entry is executed before its predecessor, twice, or concurrently with another entry
+//!          of its group.
+//! Why:     execution requires the group's permit, also when inline, and the inline path is refused
+//!          while the group has a queued job. Each call starts after `group.executed`, which
+//!          advances only after the store has accepted the entries.
+//! Assumes: the store accepts all entries of one call or none; an engine has one apply queue.
+//! Tested:  tests/engine/apply.rs, tests/engine/crash.rs.
 //!
-//! SAFETY: nothing is read before it is written, and nothing evaluated is forgotten.
-//! Claim:   at `group.applied` = n, a read sees all records up to n and none behind; those come to be written.
-//! Why:     `applied` moves after the store's write has succeeded, by the right to write alone. A write that fails leaves its
-//!          burst closed in the store and its demand in the queue, so the apply thread tries again until the engine fails.
-//!          The log is cut behind what the store has flushed, which is never more than `applied`.
-//! Rests:   the store writes closed bursts in order; `Store::write` leaves nothing behind that was evaluated before it.
-//! Checked: tests/engine/evaluate.rs.
+//! SAFETY: reads see only written entries, and every executed entry is eventually written.
+//! Claim:   when `group.applied` is n, a read sees all entries up to n and no later ones.
+//! Why:     only the holder of the write permit advances `applied`, after the store's write has
+//!          succeeded. After a failed write the sealed apply batch stays in the store and the
+//!          request stays in the queue, so the apply thread retries until it succeeds or the engine
+//!          fails. The log is compacted only up to the flushed index, which never exceeds
+//!          `applied`.
+//! Assumes: the store writes sealed apply batches in order; `Store::write` writes everything that
+//!          was executed before the call.
+//! Tested:  tests/engine/evaluate.rs.
 
 mod queue;
 mod steps;
@@ -39,15 +46,19 @@ use super::core::{Core, Group};
 use super::error::EngineError;
 use super::queues::Queues;
 
-/// Evaluated and not closed, of all groups: when it is more, evaluation waits for the write of the group that has most. Groups that
-/// are shut out do not count: they cannot be written now, and the others must not wait for them.
+/// Limit on the total size of all groups' open apply batches. At the limit, execution waits until
+/// the largest batch is written. Excluded groups do not count: they cannot be written now and must
+/// not block the others.
 const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Evaluating costs so much less than writing: so much more of it is done inline.
+/// Executing is much cheaper than writing, so its inline limit is this many times
+/// `inline_bytes_max`.
 const EVALUATE_INLINE_FACTOR: usize = 8;
 
-/// Evaluates the group's records up to `to` for their results: at once where that is quick (true), else on the apply thread.
+/// Executes the group's entries up to index `to` and queues their results. Returns true if this
+/// finished inline, and false if it was queued for the apply thread.
 ///
-/// @throws ERAFT_BAD_REQUEST when `to` is not on this disk yet (rule 4: apply <= min(commit, own durable))
+/// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node (safety rule 4: applied index
+///   <= min(commit index, durable index))
 pub(crate) fn evaluate(
     core: &Core,
     group: u32,
@@ -63,12 +74,15 @@ pub(crate) fn evaluate(
     Ok(done)
 }
 
-/// Evaluates the group's records up to `to` and writes them, on the apply thread with those of all other groups that are due.
+/// Executes the group's entries up to index `to` and writes them to RocksDB. Returns true if they
+/// are written when the call returns. Otherwise the apply thread writes them, together with the
+/// pending writes of other groups.
 ///
-/// `is_urgent`: somebody waits for it. Then it is done at once, where that is quick (true). Else it is begun by `interrupt`, for all groups
-/// of a turn: each time that the thread is woken, it takes the processor from those who are at work.
+/// If `is_urgent`, a caller is waiting, so the work is done inline when it is cheap. Non-urgent
+/// work starts at the next `ApplyQueue::interrupt`, which is called once per turn for all groups:
+/// every wake-up of the apply thread takes CPU time from the busy threads.
 ///
-/// @throws ERAFT_BAD_REQUEST as `evaluate` does
+/// @throws ERAFT_BAD_REQUEST in the same case as `execute`
 pub(crate) fn apply(
     core: &Core,
     group: u32,
@@ -97,9 +111,10 @@ pub(crate) fn apply(
     Ok(false)
 }
 
-/// Whether reads see all that was answered here. If not, it is written: at once where that is quick, else it is on its way.
+/// Makes all writes that this node has acknowledged visible to reads. Returns true if they are
+/// visible now, and false if the write was queued for the apply thread.
 ///
-/// For whoever asks for the present and not for an index: a client that reads where it has written finds its writes.
+/// This gives read-your-writes consistency to reads that do not wait for a specific index.
 pub(crate) fn show(core: &Core, group: u32, owner: &Arc<Queues>) -> bool {
     let group = core.group(group);
     let answered = group.answered.load(Ordering::Acquire);
@@ -117,7 +132,7 @@ fn accept(
     let durable = group.durable_index(core.wal.durable());
     if to > durable {
         return Err(EngineError::bad_request(format!(
-            "apply of group {} up to {to}, but only {durable} is on disk",
+            "cannot apply group {} up to index {to}: the log is durable only up to index {durable}",
             group.id
         )));
     }
@@ -131,7 +146,8 @@ fn accept(
     })
 }
 
-/// False: nothing is done, and the job is for the apply thread. A refusal, too, is tried again and judged there.
+/// Tries to execute the job on the caller's thread. Returns false if the job must go to the apply
+/// thread, which also retries and classifies any error.
 fn evaluate_inline(core: &Core, job: &mut Job) -> bool {
     let Some(_right) = core.applying.evaluate_if_idle(job.group.id) else {
         return false;
@@ -142,7 +158,8 @@ fn evaluate_inline(core: &Core, job: &mut Job) -> bool {
     fits_inline(core, job) && matches!(evaluate_some(core, job, true), Ok(End::Done))
 }
 
-/// Are the records that the job still wants in memory, and few; and is there room for what comes of them?
+/// Returns true if the job's remaining entries are in memory and within the inline limit, and there
+/// is capacity for their results and their apply batch.
 fn fits_inline(core: &Core, job: &Job) -> bool {
     let group = job.group.id;
     if !job.owner.results_room() || group_to_write(core).is_some() {
@@ -157,7 +174,8 @@ fn fits_inline(core: &Core, job: &Job) -> bool {
     bytes <= bytes_max && last == job.to
 }
 
-/// The group that must be written before anything more is evaluated, if there is too much in memory.
+/// Returns the group that must be written before execution continues, if the open apply batches
+/// have reached `UNWRITTEN_BYTES_MAX`.
 fn group_to_write(core: &Core) -> Option<u32> {
     let excluded = core.applying.excluded();
     let is_full = core.store.open_bytes_without(&excluded) >= OPEN_BYTES_MAX;
@@ -166,7 +184,8 @@ fn group_to_write(core: &Core) -> Option<u32> {
         .flatten()
 }
 
-/// Writes what is evaluated: at once if it is little and nobody is at work (true), else on the apply thread.
+/// Writes the group's apply batch inline if it is small and the apply queue is idle, and returns
+/// true. Otherwise queues an urgent write and returns false.
 fn write_soon(core: &Core, group: &Arc<Group>, owner: &Arc<Queues>) -> bool {
     let done = write_inline(core, group);
     if !done {

@@ -1,4 +1,4 @@
-//! What is left to the apply thread, and the rights to evaluate and to write.
+//! The apply thread's work queue, and the permits that serialize execution and writing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::engine::core::Group;
 use crate::engine::queues::Queues;
 
-/// So many jobs are done before a write that waits for them, at most.
+/// Maximum number of execute jobs that may run ahead of a pending write in order to share it.
 const JOINED_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -18,35 +18,39 @@ pub(crate) struct ApplyQueue {
     wake: Condvar,
 }
 
-/// Each group is evaluated by one at a time, and one writes, any number of them.
+/// At most one thread executes a given group. At most one thread writes, and its write may cover
+/// several groups.
 #[derive(Default)]
 struct State {
-    /// To be evaluated: those of a group in order, and groups by turns.
+    /// Jobs to execute: in order within a group, round-robin across groups.
     jobs: VecDeque<Job>,
     evaluating: Vec<u32>,
-    /// To be written.
+    /// Groups whose apply batches are waiting to be written.
     due: VecDeque<Due>,
-    /// Records that were evaluated since something is due, to be written with it.
+    /// The number of jobs executed since the last write. Set to `JOBS_PER_WRITE_MAX` to make the
+    /// next write run immediately.
     joined: usize,
     writing: Vec<u32>,
-    /// The apply thread was woken, and has not come to the end since. What is queued otherwise waits until it is.
+    /// True from a wake-up of the apply thread until it has drained the queue. While false, queued
+    /// work waits for the next `interrupt`.
     is_awake: bool,
-    /// Nothing of these groups is done until `readmit`.
+    /// Groups whose work is suspended until `readmit`, during a snapshot install or a replica
+    /// removal.
     excluded: Vec<u32>,
 }
 
-/// Records to be evaluated, up to `to`.
+/// A request to execute a group's entries up to index `to`.
 pub(super) struct Job {
     pub group: Arc<Group>,
     pub to: u64,
     pub owner: Arc<Queues>,
     pub results: bool,
-    /// Then to be written.
+    /// Whether to write the entries after executing them.
     pub write: bool,
     pub attempts: u32,
 }
 
-/// What is evaluated by now is to be written.
+/// A request to write everything that the group has executed so far.
 pub(super) struct Due {
     pub group: Arc<Group>,
     pub owner: Arc<Queues>,
@@ -54,12 +58,12 @@ pub(super) struct Due {
 }
 
 pub(super) enum Work<'a> {
-    /// Each group once.
+    /// Contains each group at most once.
     Write(Vec<Due>, Right<'a>),
     Evaluate(Job, Right<'a>),
 }
 
-/// The right to evaluate, or to write; given back on drop, also by a panic.
+/// The permission to execute a group or to write. Released on drop, also during a panic.
 pub(super) struct Right<'a> {
     queue: &'a ApplyQueue,
     end: fn(&mut State, u32),
@@ -71,7 +75,7 @@ impl Drop for Right<'_> {
         let mut state = self.queue.state.lock();
         (self.end)(&mut state, self.group);
         if state.is_awake {
-            self.queue.wake.notify_all(); // it may have found nothing to do but what was under way
+            self.queue.wake.notify_all(); // the apply thread may be waiting for this permit
         }
     }
 }
@@ -101,7 +105,8 @@ impl ApplyQueue {
         }
     }
 
-    /// What is left of a job: in front of those of its group, and behind the others.
+    /// Requeues a partly executed job: ahead of its group's other jobs, or at the back if there are
+    /// none.
     pub(super) fn push_rest(&self, job: Job) {
         let jobs = &mut self.state.lock().jobs;
         let next = jobs.iter().position(|other| other.group.id == job.group.id);
@@ -115,15 +120,16 @@ impl ApplyQueue {
         }
     }
 
-    /// The same, and nothing more joins it: somebody waits for the write, or for its memory.
+    /// Queues a write that runs before any further jobs, because a caller is waiting for it or for
+    /// the memory that it frees.
     pub(super) fn push_urgent(&self, due: Due) {
         self.push_due(due);
         self.state.lock().joined = JOINED_MAX;
         self.interrupt();
     }
 
-    /// A write that has failed so often, to be tried again before anything else. Nothing joins it: a record that looks into the store
-    /// is refused until that write is done.
+    /// Requeues writes that have failed `attempts` times, ahead of all other work. No job runs
+    /// first, because the store rejects entries that read from RocksDB until the write succeeds.
     pub(super) fn push_failed(&self, failed: Vec<Due>, attempts: u32) {
         let state = &mut *self.state.lock();
         for each in failed.into_iter().rev() {
@@ -132,7 +138,8 @@ impl ApplyQueue {
         state.joined = JOINED_MAX;
     }
 
-    /// Takes the right to evaluate inline: only while nothing of the group is evaluated, or queued for it. Somebody may write.
+    /// Returns a permit to execute inline, unless the group is executing, queued or excluded. A
+    /// write may run concurrently.
     pub(super) fn evaluate_if_idle(&self, group: u32) -> Option<Right<'_>> {
         let state = &mut *self.state.lock();
         let queued = state.jobs.iter().any(|job| job.group.id == group);
@@ -140,7 +147,7 @@ impl ApplyQueue {
         (!busy).then(|| self.evaluate(state, group))
     }
 
-    /// Takes the right to write inline: only while there is nothing else to do.
+    /// Returns a permit to write inline, if no other work is running or ready to run.
     pub(super) fn write_if_idle(&self, group: u32) -> Option<Right<'_>> {
         let state = &mut *self.state.lock();
         let busy = !state.evaluating.is_empty() || state.is_writing() || state.is_excluded(group);
@@ -148,8 +155,9 @@ impl ApplyQueue {
         idle.then(|| self.write(state, vec![group]))
     }
 
-    /// Takes the oldest work and the right to it. Writes come first, as they were asked for before, and bound the memory; but what is to
-    /// be written, too, is evaluated before, so that one write has it all.
+    /// Takes the oldest runnable work together with its permit. Writes have priority, because they
+    /// were requested earlier and they free memory. The exception is a job that will also need a
+    /// write: it runs first, so that one write covers both.
     pub(super) fn take_work(&self) -> Option<Work<'_>> {
         let state = &mut *self.state.lock();
         if !state.has_work() {
@@ -168,7 +176,8 @@ impl ApplyQueue {
         Some(Work::Evaluate(job, right))
     }
 
-    /// Shuts a group out until `readmit`, if nothing of it is done or asked for now; else false. What is asked for from then on waits.
+    /// Suspends the group until `readmit`; later requests stay queued. Returns false, and does
+    /// nothing, if the group has running or queued work or is already excluded.
     pub(crate) fn exclude(&self, group: u32) -> bool {
         let state = &mut *self.state.lock();
         let busy = state.evaluating.contains(&group)
@@ -182,19 +191,18 @@ impl ApplyQueue {
         !busy
     }
 
-    /// The groups that are shut out now.
     pub(super) fn excluded(&self) -> Vec<u32> {
         self.state.lock().excluded.clone()
     }
 
-    /// Ends what `exclude` has begun; nothing if it has begun nothing.
+    /// Undoes `exclude`. Does nothing if the group is not excluded.
     pub(crate) fn readmit(&self, group: u32) {
         let state = &mut *self.state.lock();
         state.excluded.retain(|excluded| *excluded != group);
         self.wake.notify_all();
     }
 
-    /// The group that is shut out is gone, and with it what was asked for meanwhile.
+    /// Discards the queued work of an excluded group that has been removed, and ends its exclusion.
     pub(crate) fn forget(&self, group: u32) {
         let mut state = self.state.lock();
         state.jobs.retain(|job| job.group.id != group);
@@ -231,7 +239,7 @@ impl ApplyQueue {
         }
     }
 
-    /// Sleeps, however much is asked for meanwhile: what has just failed would only fail again.
+    /// Sleeps for `duration` even if new work arrives, because an immediate retry would fail again.
     pub(super) fn pause(&self, pause: Duration, stopped: impl Fn() -> bool) {
         let until = Instant::now() + pause;
         let mut state = self.state.lock();
@@ -248,14 +256,15 @@ impl State {
         !self.writing.is_empty()
     }
 
-    /// Whether the next job comes before the next write.
+    /// Returns true if the next job should run before the next write.
     fn may_join(&self) -> bool {
         let next = self.next_job().map(|at| &self.jobs[at]);
         let joins = next.is_some_and(|job| job.write) && self.joined < JOINED_MAX;
         self.next_due().is_none() || joins
     }
 
-    /// All that may be written now. What is due twice, for two owners, is written twice.
+    /// Takes all writes that can run now, one per group. A second request for the same group, from
+    /// another handle, stays queued for the next write.
     fn take_due(&mut self) -> Vec<Due> {
         self.joined = 0;
         let mut taken: Vec<Due> = Vec::new();
@@ -283,15 +292,15 @@ impl State {
         })
     }
 
-    /// Whether the apply thread can do anything. It evaluates beside nobody's write: a record that has to look into RocksDB
-    /// would only be refused.
+    /// Returns true if the apply thread can make progress. It does not execute during an inline
+    /// write, because the store would reject entries that read from RocksDB.
     fn has_work(&self) -> bool {
         !self.is_writing() && self.next_due().or(self.next_job()).is_some()
     }
 }
 
 impl Job {
-    /// `next` is of the same group.
+    /// Returns true if `next`, a later job of the same group, can be merged into this one.
     fn is_continued_by(&self, next: &Job) -> bool {
         self.results == next.results && Arc::ptr_eq(&self.owner, &next.owner)
     }
@@ -310,7 +319,7 @@ impl Due {
         }
     }
 
-    /// Whether writing for the one is writing for the other.
+    /// Returns true if both requests are for the same group and handle.
     fn is_met_with(&self, other: &Due) -> bool {
         self.group.id == other.group.id && Arc::ptr_eq(&self.owner, &other.owner)
     }

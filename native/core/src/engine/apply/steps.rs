@@ -1,4 +1,4 @@
-//! A piece of either work, with everything that follows from it, and how it may end.
+//! One unit of execution or writing, with its bookkeeping and error handling.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,32 +13,35 @@ use crate::record::{self, RecordView};
 use crate::store::{Applied, ApplyMode, StoreError};
 use crate::wal::WalError;
 
-/// Log bytes evaluated in one call: so long do others wait for the store's sessions.
+/// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's
+/// session lock.
 const EVALUATE_BYTES_MAX: usize = 1024 * 1024;
-/// A store error other than "disk full" ends the replica when the same work has met it this often in a row.
+/// The number of consecutive transient errors after which the engine fails. A full disk does not
+/// count.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// How a piece of work ended.
+/// The outcome of one unit of work.
 pub(super) enum End {
-    /// All of it.
+    /// The job is complete.
     Done,
-    /// Some of it.
+    /// Progress was made, and work remains.
     Partly,
-    /// Nothing now: it would have to wait, or the disk is full.
+    /// No progress: the work would block, the disk is full, or a transient error occurred.
     Later,
 }
 
-/// Why a piece of work could not be done.
+/// The reason why a unit of work failed. It never becomes a command result (safety rule 6).
 pub(super) enum Refusal {
     Busy,
     DiskFull,
-    /// The same may succeed when tried again.
+    /// A retry may succeed.
     Passing(String),
-    /// It never will.
+    /// A retry cannot succeed.
     Final(EngineError),
 }
 
-/// Some of a job, with everything that follows from it.
+/// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the results and advances the group's
+/// indexes. With `memory_only` it never waits for the disk.
 pub(super) fn evaluate_some(
     core: &Core,
     job: &mut Job,
@@ -53,14 +56,15 @@ pub(super) fn evaluate_some(
     match read_and_evaluate(core, job, from, memory_only, &mut results) {
         Ok((evaluated, bytes)) => {
             job.attempts = 0;
-            // Results are queued before the index moves: who sees the index finds the results.
+            // Queue the results first, so that a thread that sees the new index also finds them.
             job.owner.push_results(group.id, results);
             group.evaluated.store(evaluated.index, Ordering::Release);
             if job.results {
                 group.answered.store(evaluated.index, Ordering::Release);
             }
             core.upkeep.evaluated(core, bytes);
-            // Nothing is evaluated behind a split, and nobody serves the new group, before it is written.
+            // Write a split immediately. Until then, the parent cannot execute further entries and
+            // the child cannot be served.
             if core.store.is_splitting(group.id) {
                 core.applying.push_urgent(Due::new(&group, &job.owner));
             }
@@ -76,7 +80,7 @@ pub(super) fn evaluate_some(
     }
 }
 
-/// Writes what is evaluated in these groups, at once; then it is applied.
+/// Writes the apply batches of `groups` in one RocksDB write, and advances their applied indexes.
 pub(super) fn write_all(
     core: &Core,
     groups: &[Arc<Group>],
@@ -97,12 +101,13 @@ pub(super) fn write_all(
         group.revision.store(applied.revision, Ordering::Release);
         group.applied.store(applied.index, Ordering::Release);
     }
-    // Last: who sees the count change finds the indexes.
+    // Increment last, so that a thread that sees the new count also sees the new indexes.
     core.upkeep.apply_runs.fetch_add(1, Ordering::Release);
     Ok(())
 }
 
-/// Counts what may pass; `failed` makes the error of what does not.
+/// Returns `RetryLater` if the failure is retryable, and otherwise the error that fails the engine.
+/// Counts transient errors in `attempts`; at `ATTEMPTS_MAX`, `fatal_error` builds the error.
 pub(super) fn judge(
     core: &Core,
     refusal: Refusal,
@@ -126,7 +131,9 @@ pub(super) fn judge(
     }
 }
 
-/// Hands the records from `from` on to the store: out of memory without a copy, else from disk.
+/// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
+/// copying if possible, and otherwise from disk. Returns the new position and the log bytes
+/// consumed.
 fn read_and_evaluate(
     core: &Core,
     job: &Job,
@@ -179,12 +186,12 @@ fn evaluate_records<'r>(
         .store
         .evaluate(group, records, mode, results)
         .map_err(|error| refusal(error, |why| apply_failed(group, from, why)))?;
-    // A store that reports success without moving would be asked for ever.
+    // Success without progress would make the caller loop forever.
     if evaluated.index < from {
         return Err(Refusal::Final(apply_failed(
             group,
             from,
-            "the log held no record there",
+            "the log has no entry at that index",
         )));
     }
     Ok(evaluated)
@@ -209,10 +216,10 @@ fn log_refusal(group: u32, from: u64, error: &WalError) -> Refusal {
 fn apply_failed(group: u32, index: u64, why: &str) -> EngineError {
     EngineError::told(
         ErrorCode::CannotApply,
-        &format!("entry {index} of group {group} cannot be applied, and this replica has stopped"),
+        &format!("cannot apply entry {index} of group {group}; this node has stopped"),
         why,
-        "an eraft that knows the entry's kind and version goes on from here; damage needs a copy from another replica",
-        "the store holds nothing of that entry, nor of any behind it",
+        "if the entry's kind or version is unknown, upgrade eraft; if the entry is corrupt, copy the data from another replica",
+        "neither this entry nor any later one was applied",
     ).with_cause(Cause::ApplyFailed { group, index })
 }
 
@@ -222,12 +229,12 @@ pub(super) fn write_failed(groups: &[u32], why: &str) -> EngineError {
     EngineError::told(
         ErrorCode::Failed,
         &format!(
-            "the store of {which} {} cannot be written, and this replica has stopped",
+            "cannot write the store of {which} {}; this node has stopped",
             named.join(", ")
         ),
         why,
-        "check the disk, then start the replica again",
-        "no confirmed write was lost",
+        "check the disk, then restart the node",
+        "no acknowledged write was lost",
     )
     .with_cause(Cause::StoreWriteFailed)
 }

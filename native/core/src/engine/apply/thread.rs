@@ -1,4 +1,4 @@
-//! The apply thread: what is due is written, then what is queued is evaluated.
+//! The apply thread, which runs the pending writes and execute jobs of the apply queue.
 
 use std::time::Duration;
 
@@ -25,12 +25,14 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// Stepped mode: one piece of work. False when there is none, or nothing can be done about it now.
+/// Runs one unit of work in stepped mode. Returns false if there is none or it cannot make
+/// progress.
 pub(crate) fn step(core: &Core) -> bool {
     work(core, false) == Some(true)
 }
 
-/// One piece of the oldest work; what is left of it goes back to the front. None: there is none; false: it has to wait.
+/// Runs one unit of the oldest work and requeues the remainder. Returns `None` if there is no work,
+/// `Some(true)` after progress, and `Some(false)` if the work must be retried later.
 fn work(core: &Core, may_wait: bool) -> Option<bool> {
     match core.applying.take_work()? {
         Work::Write(due, _right) => Some(write_due(core, due)),

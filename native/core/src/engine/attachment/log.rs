@@ -1,4 +1,4 @@
-//! The log's part of an attachment: what is written, what is read back, what may be forgotten.
+//! The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,10 +11,11 @@ use crate::record;
 use crate::wal::{Batch, DurableGroup, HardState, WalError};
 
 impl Attachment {
-    /// Queues hard states, then records, as one unit for the log; `write` has them written. Returns the ticket.
+    /// Queues hard states followed by records as one WAL submission, and returns its WAL sequence
+    /// number. Call `write` to start the write.
     ///
-    /// @throws ERAFT_OVERLOADED when records are refused because too much is not on disk yet; ERAFT_BAD_REQUEST for
-    /// bytes that are no records
+    /// @throws ERAFT_OVERLOADED if there are records and more than `queue_bytes_max` bytes are not
+    ///   yet durable; ERAFT_BAD_REQUEST if `records` is malformed
     pub fn submit(
         &self,
         records: &[u8],
@@ -25,7 +26,7 @@ impl Attachment {
             if !records.is_empty() && log.queued_bytes as u64 > core.options.queue_bytes_max {
                 return Err(EngineError::new(
                     ErrorCode::Overloaded,
-                    "the disk is too slow for the writes",
+                    "too many log writes are waiting for the disk (queueBytesMax exceeded); retry later",
                 ));
             }
             let mut ends: Vec<(Arc<Group>, u64)> = Vec::new();
@@ -46,13 +47,13 @@ impl Attachment {
             let ticket = core.wal.queue(batch).map_err(|e| submit_error(core, &e))?;
             for (group, last) in ends {
                 group.submitted(ticket, last);
-                group.durable_index(log.durable); // forgets what is on disk: the list stays short
+                group.durable_index(log.durable); // prunes completed submissions
             }
             Ok(ticket)
         })
     }
 
-    /// Has the log's thread write what was submitted since.
+    /// Wakes the WAL thread to write the queued submissions.
     pub fn write(&self) -> Result<(), EngineError> {
         self.with(|core| {
             core.wal.write();
@@ -60,7 +61,7 @@ impl Attachment {
         })
     }
 
-    /// Queues a group's membership as of `index`. Returns its ticket.
+    /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
     pub fn save_conf(&self, group: u32, index: u64, conf: &[u8]) -> Result<u64, EngineError> {
         self.live(|core| {
             let batch = Batch {
@@ -73,8 +74,9 @@ impl Attachment {
         })
     }
 
-    /// Whole records [from, to] from memory, up to `bytes_max`, at least one. Returns the bytes written; 0 when `from` is
-    /// not in memory; -n when n bytes of room are needed.
+    /// Copies records `from..=to` from the WAL's in-memory tail to `out`: whole records up to
+    /// `bytes_max`, but at least one. Returns the bytes written, 0 if `from` is not in memory, or
+    /// -n if `out` needs n bytes.
     pub fn read_tail(
         &self,
         group: u32,
@@ -101,7 +103,7 @@ impl Attachment {
         })
     }
 
-    /// The same from disk, as an answer under `tag`.
+    /// Like `read_tail`, but reads from disk. The records arrive as a response with `tag`.
     pub fn fetch(
         &self,
         group: u32,
@@ -125,7 +127,8 @@ impl Attachment {
         })
     }
 
-    /// Nobody needs entries up to `index` any more. Done in the background, as far as the store has flushed.
+    /// Allows log compaction up to `index`. It runs in the background and never passes the store's
+    /// flushed index (safety rule 5).
     pub fn truncate(&self, group: u32, index: u64) -> Result<(), EngineError> {
         self.live(|core| {
             core.group(group)
@@ -136,7 +139,7 @@ impl Attachment {
         })
     }
 
-    /// What a crash now would leave of the group's log, as far as completed syncs tell.
+    /// Returns the part of the group's log that completed syncs have made durable.
     pub fn durable(&self, group: u32) -> Result<DurableGroup, EngineError> {
         self.with(|core| {
             let nothing = DurableGroup {
@@ -147,9 +150,10 @@ impl Attachment {
         })
     }
 
-    /// The group holds everything again that it may have acknowledged before its log was damaged. Durable when this returns.
+    /// Records durably that log repair has restored everything that the group may have
+    /// acknowledged.
     ///
-    /// @throws ERAFT_IO, ERAFT_DISK_FULL: it still counts as damaged
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.live(|core| {
             core.trust(group)?;
@@ -165,22 +169,23 @@ impl Attachment {
         })
     }
 
-    /// The number of this opening, which no other has; 0 for a replica that has no others.
+    /// Returns the id of the current incarnation, or 0 if incarnations are not tracked.
     pub fn opening(&self) -> Result<u64, EngineError> {
         self.with(|core| Ok(core.openings.lock().current()))
     }
 
-    /// Was that an opening of this folder?
+    /// Returns true if `incarnation` is a past or current incarnation of this data directory.
     pub fn has_opening(&self, opening: u64) -> Result<bool, EngineError> {
         self.with(|core| Ok(core.openings.lock().has(opening)))
     }
 
-    /// What `set_notes` was last given, in this opening or an earlier one.
+    /// Returns the bytes last passed to `set_membership_record`, in this or an earlier incarnation.
     pub fn notes(&self) -> Result<Vec<u8>, EngineError> {
         self.with(|core| Ok(core.openings.lock().notes.clone()))
     }
 
-    /// Keeps what the host has noted of other replicas: on disk soon, and without a word about it.
+    /// Stores the multi-Raft layer's opaque record about the other nodes. It is persisted in the
+    /// background, without a completion notification.
     pub fn set_notes(&self, notes: &[u8]) -> Result<(), EngineError> {
         self.live(|core| {
             core.openings.lock().notes = notes.to_vec();
@@ -189,8 +194,9 @@ impl Attachment {
         })
     }
 
-    /// This folder may have forgotten what it has promised, and why. Every opening says so, of each group until its `set_repaired`. On
-    /// disk soon.
+    /// Records that this data directory may have been rolled back, and so may have lost votes or
+    /// acknowledged entries. Every later start reports all groups as damaged, until `set_repaired`
+    /// has been called for each. Persisted in the background.
     pub fn set_doubt(&self, why: &str) -> Result<(), EngineError> {
         self.live(|core| {
             core.doubted.lock().extend(core.groups.read().keys());
@@ -200,7 +206,7 @@ impl Attachment {
         })
     }
 
-    /// The index before the first one that the log still holds.
+    /// Returns the index just before the first entry that the log still holds.
     pub fn compacted(&self, group: u32) -> Result<u64, EngineError> {
         self.with(|core| {
             let found = core.wal.group(group);
@@ -209,7 +215,7 @@ impl Attachment {
     }
 }
 
-/// The log's refusal of a batch, for the one who submitted it.
+/// Converts a WAL submission error into the error that the caller receives.
 fn submit_error(core: &Core, error: &WalError) -> EngineError {
     match error {
         WalError::Closed => EngineError::closed(),

@@ -1,4 +1,4 @@
-//! The state machine's part of an attachment: apply, results, reads.
+//! The state machine methods of `EngineHandle`: apply, command results and reads.
 
 use std::sync::atomic::Ordering;
 
@@ -10,34 +10,36 @@ use super::super::{apply, births};
 use super::Attachment;
 use crate::store::{Birth, OpenLoan, Peek, Scope, StoreError};
 
-/// What `read` did.
+/// The outcome of `EngineHandle::read`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
-    /// So many bytes stand at the front of `out`, for as many of the first frames as there was room for.
+    /// This many bytes were written to `out`. They hold the responses to a prefix of the request
+    /// frames.
     Written(usize),
-    /// Nothing was done: the answer to the first frame needs so many bytes.
+    /// Nothing was done, because the first response needs an `out` of this many bytes.
     Needs(usize),
 }
 
-/// { length u32, tag u32 }, then the bytes, padded to 8.
+/// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
+/// bytes.
 const FRAME_HEAD_BYTES: usize = 8;
 
-/// Values that one call looks at, whether or not they come into an answer: some 2 ms. A batch that wants more is for the read
-/// threads.
+/// Maximum value bytes that one `read` call examines on the caller's thread (about 2 ms of work). A
+/// batch that needs more goes to the read threads.
 const LOOK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Attachment {
-    /// See `apply::evaluate`.
+    /// See `apply::execute`.
     pub fn evaluate(&self, group: u32, to: u64) -> Result<bool, EngineError> {
         self.live(|core| apply::evaluate(core, group, to, &self.queues))
     }
 
-    /// See `apply::apply`: somebody waits for it.
+    /// Applies urgently, because a caller is waiting. See `apply::apply`.
     pub fn apply(&self, group: u32, to: u64, results: bool) -> Result<bool, EngineError> {
         self.live(|core| apply::apply(core, group, to, results, true, &self.queues))
     }
 
-    /// Has the apply thread begin with what `apply_late` has left to it.
+    /// Wakes the apply thread to start the work that `apply_deferred` has queued.
     pub fn write_late(&self) -> Result<(), EngineError> {
         self.with(|core| {
             core.applying.interrupt();
@@ -45,7 +47,7 @@ impl Attachment {
         })
     }
 
-    /// See `apply::apply`: nobody does.
+    /// Applies without urgency; `start_deferred_apply` starts the work. See `apply::apply`.
     pub fn apply_late(&self, group: u32, to: u64, results: bool) -> Result<bool, EngineError> {
         self.live(|core| apply::apply(core, group, to, results, false, &self.queues))
     }
@@ -58,10 +60,11 @@ impl Attachment {
         self.queues.take_answers(out)
     }
 
-    /// Answers the `ReadBatch`es in `frames` over one view of the group, in order, as long as `out` has room for what memory
-    /// answers. A frame that memory cannot answer, or that is refused, gets an empty place in `out`, and an answer later.
+    /// Runs the `ReadBatch`es in `frames` in order, on one read snapshot of the group, until `out`
+    /// is full. A batch that fails or cannot be served from memory gets an empty frame in `out`,
+    /// and its response arrives later through `take_responses`.
     ///
-    /// `frames` and `out`: repeated { length u32, tag u32, bytes, padding to 8 }.
+    /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
     pub fn read(
         &self,
         group: u32,
@@ -78,7 +81,8 @@ impl Attachment {
             let mut room = LOOK_BYTES_MAX;
             for frame in Frames(frames) {
                 let start = scratch.len();
-                // The next answer is likely to be as large as those before it: reading it in vain would cost as much again.
+                // Stop early if the next response probably does not fit, judging by the largest so
+                // far. Otherwise the batch would be read twice.
                 if start > 0 && (start + largest > out.len() || room < LOOK_BYTES_MAX / 2) {
                     break;
                 }
@@ -127,7 +131,7 @@ impl Attachment {
         })
     }
 
-    /// One page of a scan, as an answer under `tag`.
+    /// Requests one page of a scan. The page arrives as a response with `tag`.
     pub fn scan(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
         self.live(|core| {
             apply::show(core, group, &self.queues);
@@ -143,18 +147,19 @@ impl Attachment {
         })
     }
 
-    /// One page of the group's history, as an answer under `tag`.
+    /// Requests one page of the group's change log. The page arrives as a response with `tag`.
     pub fn changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
         let request = request.to_vec();
         self.ask(Request::Changes { group, request }, tag)
     }
 
-    /// See `Store::expired`; as an answer under `tag`.
+    /// Requests a `CommandBatch` that deletes expired keys. It arrives as a response with `tag`.
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
         self.ask(Request::Expired { group }, tag)
     }
 
-    /// See `Store::weigh`; as an answer under `tag`.
+    /// Measures about `bytes` of keys and values, starting at `start_key`. The live size and the
+    /// last key arrive as a response with `tag`.
     pub fn weigh(
         &self,
         group: u32,
@@ -180,17 +185,19 @@ impl Attachment {
         })
     }
 
-    /// See `Store::loans`.
+    /// Returns the applied transaction locks in which the group is the participant or the
+    /// coordinator.
     pub fn loans(&self, group: u32) -> Result<Vec<OpenLoan>, EngineError> {
         self.with(|core| Ok(core.store.loans(group)))
     }
 
-    /// See `Store::due_at`.
+    /// Returns the log time before which no key of the group expires, or `None` if no key has a
+    /// TTL.
     pub fn due_at(&self, group: u32) -> Result<Option<u64>, EngineError> {
         self.with(|core| Ok(core.store.due_at(group)))
     }
 
-    /// See `Store::pin_cut`.
+    /// Adds the group's current state to the cross-shard snapshot `snapshot_id`.
     pub fn pin_cut(&self, cut: u64, group: u32) -> Result<(), EngineError> {
         self.live(|core| core.store.pin_cut(cut, group).map_err(|e| store_error(&e)))
     }
@@ -209,8 +216,10 @@ impl Attachment {
         })
     }
 
-    /// A value from memory alone, as of now. The value's bytes written; -1 absent; -2 not in memory, or not yet as it was
-    /// answered; -3 - n: n bytes of room are needed.
+    /// Reads a value from memory only, into `out`. Returns the value's length, or:
+    /// - -1 if the key does not exist;
+    /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
+    /// - -3 - n if `out` needs n bytes.
     pub fn peek(&self, group: u32, key: &[u8], out: &mut [u8]) -> Result<i64, EngineError> {
         self.live(|core| {
             if !apply::show(core, group, &self.queues) {
@@ -234,52 +243,56 @@ impl Attachment {
         })
     }
 
-    /// The last record that is evaluated: its results were given out, if anybody wanted them.
+    /// Returns the index of the last executed entry. Its results have been queued, if they were
+    /// requested.
     pub fn evaluated(&self, group: u32) -> Result<u64, EngineError> {
         self.with(|core| Ok(core.group(group).evaluated.load(Ordering::Acquire)))
     }
 
-    /// Really applied.
+    /// Returns the index of the last entry written to RocksDB.
     pub fn applied(&self, group: u32) -> Result<u64, EngineError> {
         self.with(|core| Ok(core.group(group).applied.load(Ordering::Acquire)))
     }
 
-    /// The last revision applied.
+    /// Returns the last applied revision.
     pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
         self.with(|core| Ok(core.group(group).revision.load(Ordering::Acquire)))
     }
 
-    /// The id of the cluster, as applied; zeros while it has none.
+    /// Returns the applied cluster id. All zeros if the cluster has no id yet.
     pub fn cluster(&self, group: u32) -> Result<[u8; 16], EngineError> {
         self.with(|core| Ok(core.store.applied(group).cluster))
     }
 
-    /// Which keys the group has, and about how many bytes they take on disk. None: it has no state here.
+    /// Returns the group's key range and its approximate size on disk, or `None` if the group has
+    /// no state on this node.
     pub fn place(&self, group: u32) -> Result<Option<(Scope, u64)>, EngineError> {
         self.with(|core| Ok(core.store.place(group)))
     }
 
-    /// Groups that splits have made since the opening, each told once.
+    /// Returns the groups that splits have created since the previous call.
     pub fn births(&self) -> Result<Vec<Birth>, EngineError> {
         self.with(|core| Ok(core.births.take()))
     }
 
-    /// See `births::are_untold`.
+    /// See `split::has_unreported_child`.
     pub fn is_birth_due(&self) -> Result<bool, EngineError> {
         self.with(|core| Ok(births::are_untold(core)))
     }
 
-    /// Groups whose replica was removed from this node, with the highest id that was.
+    /// Returns each group whose replica was removed from this node, with the highest removed
+    /// replica id.
     pub fn removed(&self) -> Result<Vec<(u32, u64)>, EngineError> {
         self.with(|core| Ok(core.store.removed()))
     }
 
-    /// Applied and on disk, as last looked at.
+    /// Returns the last index that the store is known to have flushed to disk.
     pub fn flushed(&self, group: u32) -> Result<u64, EngineError> {
         self.with(|core| Ok(core.store.flushed(group)))
     }
 
-    /// How far the group is applied, and what to compare replicas by there. Reads the whole group.
+    /// Returns the applied index and a hash of the group's state at that index, for comparing
+    /// replicas. Reads all of the group's data.
     pub fn digest(&self, group: u32) -> Result<(u64, String), EngineError> {
         self.live(|core| {
             let (applied, digest) = core.store.digest(group).map_err(|e| store_error(&e))?;
@@ -296,7 +309,7 @@ impl Attachment {
     }
 }
 
-/// Writes the head of the frame that begins at `start` and ends with `bytes`, and pads it.
+/// Fills in the header of the last frame in `bytes`, which begins at `start`, and pads the frame.
 fn finish_frame(bytes: &mut Vec<u8>, start: usize, tag: u32) {
     let length = bytes.len() - start - FRAME_HEAD_BYTES;
     bytes.resize(bytes.len().next_multiple_of(8), 0);
@@ -304,7 +317,7 @@ fn finish_frame(bytes: &mut Vec<u8>, start: usize, tag: u32) {
     bytes[start + 4..start + 8].copy_from_slice(&tag.to_le_bytes());
 }
 
-/// Iterates { length u32, tag u32, bytes, padding to 8 }: (tag, bytes).
+/// Iterates over `{ length u32, tag u32, bytes, padding to 8 }` frames, yielding `(tag, bytes)`.
 struct Frames<'a>(&'a [u8]);
 
 impl<'a> Iterator for Frames<'a> {
@@ -315,7 +328,7 @@ impl<'a> Iterator for Frames<'a> {
             return None;
         }
         let whole = std::mem::take(&mut self.0);
-        let cut = || EngineError::bad_request("read: a frame ends behind the slab");
+        let cut = || EngineError::bad_request("read: a frame extends past the end of the buffer");
         let Some(head) = whole.get(..FRAME_HEAD_BYTES) else {
             return Some(Err(cut()));
         };

@@ -1,4 +1,4 @@
-//! One JavaScript thread's hold on an engine: every call of the border ends here. Each has queues of its own.
+//! `EngineHandle`, the entry point of every call across the native boundary.
 
 mod log;
 mod machine;
@@ -19,6 +19,7 @@ use super::{Engine, GroupRecovery, apply, reads, snapshots as making, upkeep};
 use crate::store::StoreStatus;
 use crate::wal::WalStatus;
 
+/// One JavaScript thread's access to an engine. Each handle has its own completion queues.
 pub struct Attachment {
     engine: Arc<Engine>,
     queues: Arc<Queues>,
@@ -26,31 +27,32 @@ pub struct Attachment {
     attached: AtomicBool,
 }
 
-/// What `poll` tells: see `Progress` in ts/storage.
+/// The result of `poll`. Mirrors `Progress` in ts/storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Every ticket up to here is on disk.
+    /// All submissions up to this WAL sequence number are durable.
     pub durable: u64,
-    /// Terms and votes of every ticket up to here are: they overtake queued records.
+    /// The terms and votes of all submissions up to this WAL sequence number are durable. They are
+    /// written ahead of queued records.
     pub durable_votes: u64,
-    /// Wire number of the error that ended the engine; 0 while it is well.
+    /// The wire code of the error that stopped the engine. Zero while the engine is healthy.
     pub failed: u16,
     pub disk_full: bool,
-    /// How long the oldest unfinished sync has been running; 0 when there is none.
+    /// How long the oldest unfinished sync has been running. Zero if no sync is running.
     pub sync_pending_micros: u64,
     pub results_bytes: u64,
     pub answers_bytes: u64,
     pub log_bytes: u64,
     pub store_bytes: u64,
-    /// Submitted and not yet on disk.
+    /// Bytes submitted to the WAL that are not yet durable.
     pub queued_bytes: u64,
     pub apply_runs: u64,
     pub flush_runs: u64,
-    /// Groups that splits have made here since the opening.
+    /// The number of groups that splits have created since the engine was opened.
     pub births: u64,
 }
 
-/// Numbers for metrics.
+/// Statistics for metrics.
 pub struct Stats {
     pub log: WalStatus,
     pub store: StoreStatus,
@@ -82,7 +84,8 @@ impl Attachment {
         &self.engine
     }
 
-    /// Lets go: nothing is called or queued any more. The last one to go closes the engine. Idempotent.
+    /// Releases the handle: no further notifications or results are delivered. Detaching the last
+    /// handle closes the engine. Idempotent.
     pub fn detach(&self) {
         if self.attached.swap(false, Ordering::SeqCst) {
             self.queues.detach();
@@ -94,7 +97,7 @@ impl Attachment {
                 core.snapshots.end_abandoned_streams();
                 Ok(())
             });
-            let _ = ended; // closed: no stream is left
+            let _ = ended; // fails only if the engine is closed, which ends all streams
         }
     }
 
@@ -108,7 +111,7 @@ impl Attachment {
         self.engine.with(work)
     }
 
-    /// As `with`, refused once the engine has failed.
+    /// Like `with_core`, but returns an error once the engine has failed.
     pub(super) fn live<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
@@ -127,14 +130,16 @@ impl Attachment {
         self.with(|core| Ok(*core.identity.lock()))
     }
 
-    /// Drawn at this opening: the id of a cluster that begins now, under this replica.
+    /// Returns a random id, new at each start, that becomes the cluster id if this node bootstraps
+    /// the cluster.
     pub fn drawn(&self) -> Result<[u8; 16], EngineError> {
         self.with(|core| Ok(core.options.drawn()))
     }
 
-    /// Marks the folder as one that may have promised something. Durable when this returns.
+    /// Durably clears the `uninitialized` flag. Call it before the node first votes or acknowledges
+    /// an entry.
     ///
-    /// @throws ERAFT_IO, ERAFT_DISK_FULL: it is not marked
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the flag then stays set
     pub fn set_member_known(&self) -> Result<(), EngineError> {
         self.live(|core| {
             let mut identity = core.identity.lock();
@@ -151,7 +156,8 @@ impl Attachment {
         })
     }
 
-    /// Lets the next event call again, and tells how far everything is. A closed engine has failed with ERAFT_CLOSED.
+    /// Re-arms the notification and returns the engine's progress. A closed engine reports the
+    /// failure ERAFT_CLOSED.
     pub fn poll(&self) -> Progress {
         self.queues.arm();
         let told = self.with(|core| {
@@ -196,13 +202,13 @@ impl Attachment {
         })
     }
 
-    /// Stepped mode: one unit of work, the first of these that has any: a log frame, a burst of apply, a read, a piece of a
-    /// snapshot, upkeep.
+    /// Runs one unit of work in stepped mode, from the first of these that has any: WAL, apply,
+    /// reads, snapshots, maintenance. Returns false if all are idle.
     pub fn step(&self) -> Result<bool, EngineError> {
         self.with(|core| {
             if !core.options.stepped {
                 return Err(EngineError::bad_request(
-                    "step() is for stepped mode: this engine has threads",
+                    "step() requires stepped mode, but this engine runs threads",
                 ));
             }
             let dead = core.failure().is_some();
@@ -215,7 +221,8 @@ impl Attachment {
         })
     }
 
-    /// Stepped mode: the time that the life of views and the latency of syncs are judged by.
+    /// Sets the simulated clock in stepped mode. It drives read snapshot expiry and sync latency
+    /// measurement.
     pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
         self.with(|core| {
             core.clock.set_ms(ms);

@@ -1,4 +1,5 @@
-//! The snapshots' part of an attachment: made, read for sending, received, installed; and the removal of what they could install. All of it answers later, under a tag.
+//! The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
+//! method that takes a `tag` is asynchronous: its response arrives later with that tag.
 
 use super::super::core::Core;
 use super::super::error::EngineError;
@@ -8,23 +9,24 @@ use super::Attachment;
 use crate::snapshot::{PART_BYTES_MAX, Received, SnapshotId};
 
 impl Attachment {
-    /// Has a snapshot of what is applied now made, beside the work. Answered, with nothing, when it is durable, or when the
-    /// latest one is of the present.
+    /// Creates a snapshot of the applied state in the background. The empty response arrives when
+    /// the snapshot is durable, or immediately if the latest snapshot is up to date.
     pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), EngineError> {
         self.ask_snapshots(Request::Create { group }, tag)
     }
 
-    /// Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along. Answered with its number: u32.
+    /// Opens a backup stream over the cross-shard snapshot `cross_shard_id`, or over the applied
+    /// state if that is 0. The response is the stream's id as a u32.
     pub fn open_stream(&self, group: u32, cut: u64, tag: u32) -> Result<(), EngineError> {
         self.ask_snapshots(Request::Stream { group, cut }, tag)
     }
 
-    /// Answered with its next bytes; with nothing when all were handed out.
+    /// Requests the stream's next bytes. An empty response marks the end of the stream.
     pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), EngineError> {
         self.ask_snapshots(Request::StreamNext { stream }, tag)
     }
 
-    /// Nobody reads it any more.
+    /// Closes the stream and releases its read snapshot.
     pub fn close_stream(&self, stream: u32) -> Result<(), EngineError> {
         self.with(|core| {
             core.snapshots.end_stream(stream);
@@ -32,7 +34,7 @@ impl Attachment {
         })
     }
 
-    /// The snapshot of the group that was completed last.
+    /// Returns the group's most recently completed snapshot.
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
         self.with(|core| {
             let catalog = core.snapshots.catalog.lock();
@@ -40,7 +42,8 @@ impl Attachment {
         })
     }
 
-    /// Keeps a snapshot, however many are completed meanwhile, until `release_snapshot` was called as often. False: it is gone.
+    /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
+    /// Returns false if the snapshot no longer exists.
     pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
         self.with(|core| Ok(core.snapshots.catalog.lock().hold(id)))
     }
@@ -52,7 +55,8 @@ impl Attachment {
         })
     }
 
-    /// One part of a snapshot: answered with its bytes, as they stand in the file.
+    /// Requests one part of a snapshot. The response holds its bytes as they are stored in the
+    /// file.
     pub fn read_snapshot(&self, id: &SnapshotId, number: u32, tag: u32) -> Result<(), EngineError> {
         self.live(|core| {
             let bytes = part_bytes(core, id);
@@ -66,8 +70,8 @@ impl Attachment {
         })
     }
 
-    /// A snapshot is going to come, or to go on. Answered with the number of the part that is wanted: u32; the number of parts when
-    /// it is complete.
+    /// Starts or resumes receiving a snapshot. The response is the number of the next part to send,
+    /// as a u32. It equals the part count once the snapshot is complete.
     pub fn receive_snapshot(
         &self,
         group: u32,
@@ -77,7 +81,8 @@ impl Attachment {
         self.ask_snapshots(Request::Begin { group, announced }, tag)
     }
 
-    /// Part `number` of what the group receives; copied. Answered as `receive_snapshot`.
+    /// Copies and queues one part of the snapshot that the group is receiving. Responds like
+    /// `receive_snapshot`.
     pub fn receive_part(
         &self,
         group: u32,
@@ -87,7 +92,7 @@ impl Attachment {
     ) -> Result<(), EngineError> {
         if bytes.len() > PART_BYTES_MAX {
             return Err(EngineError::bad_request(
-                "no part of a snapshot is so large",
+                "the snapshot part exceeds the maximum part size",
             ));
         }
         let bytes = bytes.to_vec();
@@ -99,8 +104,9 @@ impl Attachment {
         self.ask_snapshots(request, tag)
     }
 
-    /// Puts a received snapshot in the place of what the group has. `conf`: index and ConfState to be noted instead of the
-    /// snapshot's. Answered, with nothing, when it is done and durable; nothing is to be appended or applied before.
+    /// Replaces the group's state and log with a received snapshot. `conf` is an index and a
+    /// ConfState to record instead of the snapshot's own. The empty response arrives when the
+    /// install is durable; the caller must not append or apply until then.
     pub fn install_snapshot(
         &self,
         group: u32,
@@ -118,8 +124,9 @@ impl Attachment {
         self.ask_snapshots(request, tag)
     }
 
-    /// This node's replica of the group is gone for ever, and all with lower ids. Answered, with nothing, when that is durable and nothing
-    /// but rows is left of it; the group is not to be used before.
+    /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
+    /// `replica_id`. The empty response arrives when the removal is durable; the rows are deleted
+    /// later. The caller must not use the group until then.
     pub fn remove_group(&self, group: u32, replica: u64, tag: u32) -> Result<(), EngineError> {
         self.ask_snapshots(Request::Remove { group, replica }, tag)
     }
@@ -132,7 +139,7 @@ impl Attachment {
     }
 }
 
-/// About: what the answer is going to hold.
+/// Estimates the size of the response to `read_snapshot`.
 fn part_bytes(core: &Core, id: &SnapshotId) -> usize {
     let catalog = core.snapshots.catalog.lock();
     catalog.find(id).map_or(0, |reader| {

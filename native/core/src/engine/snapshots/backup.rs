@@ -1,4 +1,5 @@
-//! A backup: the snapshots of all shards, one behind the other. That of the first group may come before them, for its users.
+//! Validates a backup, which is the concatenated snapshots of all shards in key order. The meta
+//! group's snapshot, which holds the users, may come first.
 
 use std::fmt;
 
@@ -6,9 +7,10 @@ use crate::engine::cause::BackupDefect;
 use crate::engine::open::DEFAULT_GROUP;
 use crate::snapshot::Reader;
 
-/// The first gap or overlap in these snapshots, or `None` if they are the backup of a whole store.
+/// Returns the first gap or overlap in these snapshots, or `None` if they cover the whole key
+/// space.
 pub(in crate::engine) fn missing(shards: &[Reader]) -> Option<BackupDefect> {
-    let mut next = Some(&[][..]); // where the next one has to begin; None: behind the last key
+    let mut next = Some(&[][..]); // `None` once the end of the key space is covered
     let is_of_users = |it: &Reader| it.header().system && it.header().group == DEFAULT_GROUP;
     let shards = match shards {
         [first, rest @ ..] if is_of_users(first) && !rest.is_empty() => rest,
@@ -45,20 +47,20 @@ impl fmt::Display for BackupDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BackupDefect::SystemRows => {
-                f.write_str("it holds rows of the cluster itself, and not of its clients")
+                f.write_str("it contains system keys where client data is expected")
             }
             BackupDefect::MissingKeys {
                 start,
                 end: Some(end),
             } => {
                 let (from, to) = (shown(start), shown(end));
-                write!(f, "the keys from {from} up to {to} are not in it")
+                write!(f, "the keys from {from} up to {to} are missing")
             }
             BackupDefect::MissingKeys { start, end: None } => {
-                write!(f, "the keys from {} on are not in it", shown(start))
+                write!(f, "the keys from {} onward are missing", shown(start))
             }
             BackupDefect::DuplicateKeys { start } => {
-                write!(f, "the keys from {} on come twice", shown(start))
+                write!(f, "the keys from {} onward appear twice", shown(start))
             }
         }
     }
@@ -66,7 +68,7 @@ impl fmt::Display for BackupDefect {
 
 fn shown(key: &[u8]) -> String {
     match str::from_utf8(key) {
-        _ if key.is_empty() => "the first".to_owned(),
+        _ if key.is_empty() => "the start".to_owned(),
         Ok(text) => format!("{text:?}"),
         Err(_) => {
             let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -1,4 +1,6 @@
-//! The log of a group begins where its state was installed, or split off; also when a crash comes between the two.
+//! Restarts a group's log after a snapshot install or a split. The *log base* is the entry after
+//! which the log starts. The store saves it together with the new state, so that startup can finish
+//! the job after a crash.
 
 use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -6,7 +8,7 @@ use crate::snapshot::Header;
 use crate::store::{Applied, LogBase, Scope, Store};
 use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
 
-/// Has the group's log begin there. Returns the ticket.
+/// Restarts the group's log after `base`. Returns the WAL sequence number.
 pub(in crate::engine) fn submit_base(
     wal: &Wal,
     group: u32,
@@ -23,12 +25,13 @@ pub(in crate::engine) fn submit_base(
     )
 }
 
-/// Completes what a crash has interrupted: has the log begin where the store's notes say. True: it has changed, and is to be read
-/// again. `durable` waits for a ticket.
+/// Applies the log bases that a crash left pending in the store. Returns true if the WAL changed
+/// and must be reopened. `wait_durable` blocks until a submission is durable.
 ///
-/// A note is old when more is applied than it speaks of: the log has followed it.
+/// A saved base is stale if the store has applied entries after it, because the log has then
+/// already been restarted.
 ///
-/// @throws ERAFT_DATA_DAMAGED, and whatever `durable` does
+/// @throws ERAFT_DATA_DAMAGED, and the errors of `wait_durable`
 pub(in crate::engine) fn settle(
     store: &Store,
     wal: &Wal,
@@ -38,14 +41,14 @@ pub(in crate::engine) fn settle(
     let mut changed = false;
     for (group, note) in store.notes().map_err(|e| store_error(&e))? {
         let base = LogBase::decode(&note).ok_or_else(|| {
-            let why = format!("the store's note on the log of group {group} is in another form");
+            let why = format!("cannot decode the log base that the store saved for group {group}");
             EngineError::new(ErrorCode::DataDamaged, why)
         })?;
         let log = logs.iter().find(|log| log.group == group);
         let is_behind = log.is_none_or(|log| log.compacted_index < base.index);
         if is_behind && store.applied(group).index <= base.index {
             durable(submit_base(wal, group, &base))?;
-            // A folder that was made of a backup has no term yet, and must not be behind its own log.
+            // A restored node has no term yet, and its term must not be lower than that of its log.
             if log.is_none_or(|log| log.hard_state.term < base.term) {
                 let state = HardState {
                     term: base.term,
@@ -64,7 +67,7 @@ pub(in crate::engine) fn settle(
     Ok(changed)
 }
 
-/// What is applied when this snapshot is installed.
+/// Returns the applied state that results from installing the snapshot.
 pub(in crate::engine) fn applied_of(header: &Header) -> Applied {
     Applied {
         index: header.index,
@@ -75,7 +78,7 @@ pub(in crate::engine) fn applied_of(header: &Header) -> Applied {
     }
 }
 
-/// Which keys the group has then.
+/// Returns the snapshot's key range.
 pub(in crate::engine) fn scope_of(header: &Header) -> Scope {
     Scope {
         start: header.start.clone(),

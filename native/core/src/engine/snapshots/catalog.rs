@@ -1,4 +1,5 @@
-//! The complete snapshots of a folder: which there are, who reads them, and which may go.
+//! The catalog of complete snapshots in a data directory. It tracks which are in use and which can
+//! be deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,32 +12,33 @@ use crate::snapshot::{Header, Place, Reader, SnapshotError, SnapshotId, snapshot
 use crate::store::Scope;
 use crate::sys::FileSystem;
 
-/// A snapshot that nobody holds stays so long, for the next follower that needs one.
+/// An unused snapshot is kept this long, in case another follower needs it.
 const IDLE_MS: u64 = 60_000;
 
-/// What is told of a complete snapshot.
+/// The metadata of a complete snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotInfo {
     pub group: u32,
     pub index: u64,
     pub term: u64,
     pub id: SnapshotId,
-    /// Header and trailer included.
+    /// The number of parts, including the header and the trailer.
     pub parts: u32,
-    /// Of the file.
+    /// The size of the file.
     pub bytes: u64,
     pub time: u64,
     pub next_revision: u64,
     pub conf_index: u64,
     pub conf: Vec<u8>,
-    /// Which keys it has.
+    /// The snapshot's key range.
     pub scope: Scope,
 }
 
-/// What there is, and what is to be removed. Held for moments: nobody touches a disk meanwhile.
+/// The complete snapshots, and the files waiting to be deleted. No disk I/O happens while its lock
+/// is held.
 #[derive(Default)]
 pub(crate) struct Catalog {
-    /// In the order in which they became known; the last of a group is the one to send.
+    /// Oldest first. A group's last entry is the snapshot that is sent to followers.
     entries: Vec<Entry>,
     gone: Vec<PathBuf>,
 }
@@ -44,14 +46,14 @@ pub(crate) struct Catalog {
 struct Entry {
     reader: Arc<Reader>,
     holds: u32,
-    /// When it was first found that nobody holds it, on the engine's clock; ms.
+    /// When the snapshot was first seen without holds, in milliseconds on the engine's clock.
     idle_since: Option<u64>,
 }
 
 impl Catalog {
-    /// Reads the folder; keeps the newest sound snapshot of each group, and removes what else is complete, what was being
-    /// made, and what was being received of states that are no news to what is `applied` of their group. A damaged one can be
-    /// made again: it goes, too.
+    /// Scans the snapshot directory and keeps the newest valid snapshot of each group. Deletes
+    /// older and corrupt snapshots, unfinished local ones, and partly received ones that are not
+    /// ahead of the group's `applied` index.
     pub fn load(
         fs: &dyn FileSystem,
         dir: &Path,
@@ -91,9 +93,10 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Takes in one that has become complete; the others of its group go, as soon as nobody holds them.
+    /// Adds a complete snapshot. The group's older snapshots are dropped once they have no holds.
     pub fn add(&mut self, reader: Reader) {
-        // One of the same name has been replaced on the disk; who reads it has it open.
+        // A file with the same name has just been replaced on disk. Keep its entry only while it is
+        // held: its reader still has the old file open.
         self.entries
             .retain(|entry| entry.reader.path() != reader.path() || entry.holds > 0);
         let reader = Arc::new(reader);
@@ -105,7 +108,7 @@ impl Catalog {
         self.prune();
     }
 
-    /// The last one that was made or received of the group.
+    /// Returns the snapshot that the group created or received most recently.
     pub fn latest(&self, group: u32) -> Option<&Arc<Reader>> {
         let mut entries = self.entries.iter().rev();
         let last = entries.find(|entry| entry.reader.header().group == group);
@@ -117,7 +120,7 @@ impl Catalog {
         found.map(|entry| &entry.reader)
     }
 
-    /// Keeps it until `release`, however many are made meanwhile. False: there is no such snapshot.
+    /// Protects the snapshot from deletion until `release`. Returns false if it does not exist.
     pub fn hold(&mut self, id: &SnapshotId) -> bool {
         let found = self.entries.iter_mut().find(|entry| entry.is(id));
         found.map(|entry| entry.holds += 1).is_some()
@@ -131,14 +134,14 @@ impl Catalog {
         self.prune();
     }
 
-    /// It has turned out to be damaged: nobody is to have it any more.
+    /// Drops a corrupt snapshot, even if it is held.
     pub fn drop_damaged(&mut self, id: &SnapshotId) {
         if let Some(at) = self.entries.iter().position(|entry| entry.is(id)) {
             self.drop_entry(at);
         }
     }
 
-    /// The same of the one of this state.
+    /// Like `drop_damaged`, but finds the snapshot by group, index and term.
     pub fn drop_damaged_state(&mut self, place: Place) {
         let mut entries = self.entries.iter();
         if let Some(at) = entries.position(|entry| place_of(entry.reader.header()) == place) {
@@ -146,8 +149,8 @@ impl Catalog {
         }
     }
 
-    /// The log of each group begins behind `compacted`. It follows no older snapshot, which therefore helps nobody: such go, as
-    /// soon as nobody holds them. False: there are none.
+    /// Drops the unheld snapshots that are older than their group's `compacted` index, because the
+    /// log can no longer continue from them. Returns true if any were dropped.
     pub fn drop_outrun(&mut self, compacted: &dyn Fn(u32) -> u64) -> bool {
         let before = self.entries.len();
         for at in (0..before).rev() {
@@ -160,8 +163,9 @@ impl Catalog {
         self.entries.len() < before
     }
 
-    /// The log of a group that rests never outruns its snapshot. So one goes, too, when nobody has needed it for a while, and the
-    /// store has `flushed` all that it says. False: there is none.
+    /// Drops the snapshots that have been unused for `IDLE_MS` and are covered by the store's
+    /// `flushed` index. This is needed for idle groups, whose logs are never compacted past their
+    /// snapshot. Returns true if any were dropped.
     pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
         let before = self.entries.len();
         for at in (0..before).rev() {
@@ -176,7 +180,7 @@ impl Catalog {
         self.entries.len() < before
     }
 
-    /// The group is gone: so is what there is of it, whoever reads it.
+    /// Drops all snapshots of a removed group, even if they are held.
     pub fn drop_group(&mut self, group: u32) {
         for at in (0..self.entries.len()).rev() {
             if self.entries[at].reader.header().group == group {
@@ -185,7 +189,8 @@ impl Catalog {
         }
     }
 
-    /// Files to be removed: by whoever makes and receives, so that none of them has its name given to a new one meanwhile.
+    /// Takes the files to delete. Only the snapshot thread may delete them, so that a new snapshot
+    /// cannot reuse a name before the deletion.
     pub fn take_gone(&mut self) -> Vec<PathBuf> {
         let mut gone = std::mem::take(&mut self.gone);
         gone.retain(|path| self.entries.iter().all(|entry| entry.reader.path() != path));

@@ -1,20 +1,25 @@
-//! A received snapshot in place of what a group has: store and log together, or neither.
+//! Installs a received snapshot, replacing a group's state and log atomically.
 //!
-//! SAFETY: an installation happens entirely or not at all, whenever the power fails.
-//! Claim:   an opened folder has the old state and the old log, or the snapshot's state and a log that begins behind it.
-//! Why:     the snapshot is written beside the old state, and verified to its last byte meanwhile. Then one row of the store makes
-//!          it the group's state; a note in the same write says where the log is to begin. When both are on disk, the log is cut;
-//!          when that is, the note goes. Who opens a folder with a note cuts the log again, which comes to the same end
-//!          however often it is done. Nothing is appended or applied between the two: apply is excluded, and the host is
-//!          told only behind the last step.
-//! Rests:   `store/replace.rs`; the log keeps what follows an entry that it holds with the same term, and drops everything else
-//!          (`Wal::rebase`).
-//! Checked: tests/snapshot/crash.rs, where the power fails at every file operation and between any two steps.
+//! SAFETY: an install is all or nothing, even on power loss.
+//! Claim:   after opening, the group has either its old state and old log, or the snapshot's state
+//!          and a log that starts after it.
+//! Why:     the snapshot is loaded into a new keyspace and fully verified on the way. One store
+//!          write then makes that keyspace current and saves the new log base. Once that write is
+//!          durable, the log is rebased; once the rebase is durable, the saved base is deleted. If
+//!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
+//!          appended or applied in between: apply is suspended, and the caller gets its response
+//!          only after the last step.
+//! Assumes: `store/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has the
+//!          base entry with the same term, and drops all entries otherwise.
+//! Tested:  tests/snapshot/crash.rs, with a power loss at every file operation and between any two
+//!          steps.
 //!
-//! SAFETY: an older snapshot never wins.
-//! Claim:   what is applied never goes back.
-//! Why:     `begin` refuses an index that is evaluated, and asks again when apply is excluded.
-//! Checked: tests/engine/install_refused.rs, `an_older_snapshot_changes_nothing` and the test behind it.
+//! SAFETY: an older snapshot never replaces newer state.
+//! Claim:   the applied index never decreases.
+//! Why:     `begin` rejects an index that is already executed, and the check is repeated once apply
+//!          is suspended.
+//! Tested:  tests/engine/install_refused.rs, `an_older_snapshot_changes_nothing` and the test after
+//!          it.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -37,19 +42,20 @@ pub(super) struct Installing {
     stage: Stage,
 }
 
-/// What comes next.
+/// The next step of an install, in order.
 enum Stage {
-    /// The parts are read, verified and written, one at a time; `read` is a part whose rows are not written yet.
+    /// Reads, verifies and writes one part at a time. `has_pending_part` is true if a part has been
+    /// read but its rows are not yet written.
     Fill {
         read: bool,
         last: bool,
     },
-    /// Apply comes to an end, and is shut out.
+    /// Waits for the group's apply work to finish, then suspends it.
     Exclude,
-    /// The new state takes the place of the old one. From here on there is no way back.
+    /// Makes the new state current. A failure from here on stops the engine.
     Succeed,
     Rebase,
-    /// Until this ticket is durable.
+    /// Waits until this WAL sequence number is durable.
     LogDurable(u64),
 }
 
@@ -68,18 +74,19 @@ pub(super) fn begin(
 ) {
     let group = place.0;
     if !matches!(work.task_of(group), None | Some(Task::Make(_))) {
-        return asker.tell(Err(&busy("the group is being installed or removed")));
+        return asker.tell(Err(&busy("a snapshot install or removal of this group is in progress")));
     }
     match prepare(core, place, conf) {
         Ok(installing) => {
-            // The one that is being made would be older than what is there then.
+            // Cancel a snapshot that is being created, because it would be older than the installed
+            // state.
             let making = work
                 .tasks
                 .iter()
                 .position(|(task, _)| task.group() == group);
             if let Some((Task::Make(making), asker)) = making.and_then(|at| work.tasks.remove(at)) {
                 making.abandon(core);
-                asker.tell(Err(&busy("a snapshot is going to be installed")));
+                asker.tell(Err(&busy("snapshot creation was cancelled by a snapshot install")));
             }
             work.tasks
                 .push_back((Task::Install(Box::new(installing)), asker));
@@ -101,7 +108,7 @@ fn prepare(
     let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
     if conf.1.len() > CONF_BYTES_MAX || conf.0 > index {
         return Err(EngineError::bad_request(
-            "no snapshot has such a membership",
+            "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
         ));
     }
     check_header(header, place, &core.identity.lock(), &path)?;
@@ -120,7 +127,8 @@ fn prepare(
     })
 }
 
-/// What cannot be read is not tried again: another snapshot is asked for.
+/// Drops an unreadable snapshot from the catalog, so that a new one is requested, and converts the
+/// error.
 fn refused(core: &Core, place: Place, error: &SnapshotError) -> EngineError {
     if is_unreadable(error) {
         core.snapshots
@@ -135,11 +143,11 @@ fn refuse_older(core: &Core, group: u32, index: u64) -> Result<(), EngineError> 
         return Ok(());
     }
     Err(EngineError::bad_request(format!(
-        "a snapshot of index {index} is not installed where {evaluated} is applied"
+        "cannot install a snapshot at index {index}: index {evaluated} is already applied"
     )))
 }
 
-/// Is this the snapshot that was asked for, and may this replica have it?
+/// Checks that the header matches the requested snapshot and this node's cluster.
 fn check_header(
     header: &Header,
     asked: Place,
@@ -149,7 +157,7 @@ fn check_header(
     if (header.group, header.index, header.term) != asked {
         return Err(EngineError::new(
             ErrorCode::DataDamaged,
-            format!("{} is another snapshot than its name says", path.display()),
+            format!("the header of {} does not match its file name", path.display()),
         ));
     }
     if header.founders != identity.founders {
@@ -161,7 +169,7 @@ fn check_header(
     Ok(())
 }
 
-/// One step of it.
+/// Runs one step of the install, then requeues the task or responds.
 pub(super) fn turn(
     core: &Core,
     work: &mut Work,
@@ -189,7 +197,7 @@ pub(super) fn turn(
     }
 }
 
-/// None: it is done. An error ends it.
+/// Runs the current stage. Returns `None` when the install is complete. An error ends the install.
 fn advance(core: &Core, installing: &mut Installing) -> Result<Option<Turn>, EngineError> {
     let Installing {
         group,
@@ -252,7 +260,7 @@ fn advance(core: &Core, installing: &mut Installing) -> Result<Option<Turn>, Eng
                 core.check()?;
                 return Ok(Some(Turn::Later));
             }
-            let _ = core.store.forget_note(group); // one that stays is found to be done
+            let _ = core.store.forget_note(group); // startup ignores a stale base
             publish(core, group, base, reader.header());
             return Ok(None);
         }
@@ -261,7 +269,7 @@ fn advance(core: &Core, installing: &mut Installing) -> Result<Option<Turn>, Eng
     Ok(Some(Turn::Done))
 }
 
-/// A full disk is no failure: the same is tried again.
+/// Schedules a retry if the disk is full, and returns any other error.
 fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, EngineError> {
     if !matches!(error, StoreError::DiskFull { .. }) {
         return Err(store_error(error));
@@ -270,7 +278,7 @@ fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, Engin
     Ok(Some(Turn::Later))
 }
 
-/// It is the state of this replica from here on: apply goes on behind it.
+/// Publishes the installed state and resumes apply.
 fn publish(core: &Core, group: u32, base: &LogBase, header: &Header) {
     let log = core.wal.group(group);
     core.group(group).installed(
@@ -288,11 +296,11 @@ fn failed(base: &LogBase, error: &EngineError) -> EngineError {
     EngineError::told(
         ErrorCode::Failed,
         &format!(
-            "a snapshot of index {} could not be installed, and this replica has stopped",
+            "cannot install the snapshot at index {}; this node has stopped",
             base.index
         ),
         &error.message,
-        "check the device and its file system, then start again: opening the folder goes on with the installation",
-        "what this replica had is in the snapshot, or as it was",
+        "check the disk and its file system, then restart the node; the install resumes at startup",
+        "the replica has either its previous state or the snapshot's",
     ).with_cause(Cause::SnapshotInstallFailed)
 }

@@ -1,11 +1,14 @@
-//! A snapshot of the present, made beside the work: from a view of the store, a chunk at a time.
+//! Creates a snapshot of the applied state in the background, one chunk at a time, from a read
+//! snapshot of the store.
 //!
-//! SAFETY: a snapshot is the state after its last record, and nothing else.
-//! Claim:   its rows, its index and its revision are of one moment between two bursts; what is applied meanwhile is not in it.
-//! Why:     rows and applied index are read over one view of RocksDB, which a burst changes as a whole. Term, time and
-//!          revision stand beside the index; the membership is the latest one that was saved for an index up to it.
-//! Rests:   `store/store.rs`.
-//! Checked: tests/engine/snapshot.rs, with applies between any two chunks.
+//! SAFETY: a snapshot holds exactly the state after its last entry.
+//! Claim:   its rows, index and revision come from one point between two apply batches, and exclude
+//!          later writes.
+//! Why:     the rows and the applied index are read from one RocksDB snapshot, and an apply batch
+//!          is written atomically. Term, time and revision are stored with the index. The
+//!          configuration is the latest one saved at or before that index.
+//! Assumes: `store/store.rs`.
+//! Tested:  tests/engine/snapshot.rs, which applies entries between any two chunks.
 
 use super::{
     Asker, MADE_SUFFIX, Task, Turn, Work, busy, file, folder, snapshot_error, tidy, with_suffix,
@@ -22,7 +25,8 @@ pub(super) struct Making {
     header: Header,
 }
 
-/// Each keeps what is overwritten meanwhile on the disk.
+/// No snapshot is started while this many tasks run, because each one pins overwritten data on
+/// disk.
 const MAKING_MAX: usize = 4;
 
 impl Making {
@@ -30,25 +34,25 @@ impl Making {
         self.header.group
     }
 
-    /// The temporary file goes.
+    /// Cancels the task and deletes its temporary file.
     pub(super) fn abandon(self, core: &Core) {
         self.writer.abandon(&*core.fs);
     }
 }
 
-/// Whether there is something to be done, and what.
+/// Whether a new snapshot is needed.
 enum Plan {
     Make(Box<Making>),
-    /// The latest one is of the present.
+    /// The latest snapshot is already at the applied index.
     Stands,
 }
 
 pub(super) fn begin(core: &Core, work: &mut Work, group: u32, asker: Asker) {
     if work.task_of(group).is_some() {
-        return asker.tell(Err(&busy("another snapshot is being made or installed")));
+        return asker.tell(Err(&busy("another snapshot operation on this group is in progress")));
     }
     if work.tasks.len() >= MAKING_MAX {
-        return asker.tell(Err(&busy("other groups are making snapshots")));
+        return asker.tell(Err(&busy("too many snapshot operations are in progress; retry later")));
     }
     match plan(core, group, work.made) {
         Ok(Plan::Stands) => asker.tell(Ok(&[])),
@@ -60,7 +64,7 @@ pub(super) fn begin(core: &Core, work: &mut Work, group: u32, asker: Asker) {
     }
 }
 
-/// The next chunk.
+/// Writes the next chunk, then requeues the task or responds.
 pub(super) fn turn(core: &Core, work: &mut Work, mut making: Box<Making>, asker: Asker) -> Turn {
     match next_chunk(&mut making) {
         Ok(false) => work.tasks.push_back((Task::Make(making), asker)),
@@ -98,14 +102,14 @@ fn plan(core: &Core, group: u32, made: u64) -> Result<Plan, EngineError> {
     })))
 }
 
-/// @throws ERAFT_BAD_REQUEST when the group has no state here
+/// @throws ERAFT_BAD_REQUEST if the group has no state on this node
 pub(super) fn export(core: &Core, group: u32) -> Result<Export, EngineError> {
-    let why = "nothing is applied: there is nothing to make a snapshot of";
+    let why = "cannot create a snapshot: the group has not applied any entries";
     let export = core.store.export(group);
     export.ok_or_else(|| EngineError::bad_request(why))
 }
 
-/// Of what is handed out. `made`: how many were begun before.
+/// Builds the header for `export`. `sequence` is the number of snapshots started earlier.
 pub(super) fn header_of(core: &Core, group: u32, export: &Export, made: u64) -> Header {
     let applied = export.applied();
     let identity = *core.identity.lock();
@@ -129,7 +133,7 @@ pub(super) fn header_of(core: &Core, group: u32, export: &Export, made: u64) -> 
     }
 }
 
-/// Others for each opening, each replica and each snapshot.
+/// Generates an id that differs for each start, node and snapshot.
 fn draw_id(core: &Core, uid: u64, index: u64, made: u64) -> SnapshotId {
     let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
     let first = core.options.entropy_u64(8) ^ mix(uid ^ mix(index));
@@ -140,7 +144,7 @@ fn draw_id(core: &Core, uid: u64, index: u64, made: u64) -> SnapshotId {
     id
 }
 
-/// True: there are no more rows.
+/// Returns true if this was the last chunk.
 fn next_chunk(making: &mut Making) -> Result<bool, EngineError> {
     let writer = &mut making.writer;
     let ended = making
@@ -157,7 +161,7 @@ fn finish(core: &Core, making: Making) -> Result<(), EngineError> {
         header,
         export,
     } = making;
-    drop(export); // lets RocksDB forget what was overwritten
+    drop(export); // lets RocksDB discard overwritten data
     let fs = &*core.fs;
     let path = file(&core.dir, (header.group, header.index, header.term));
     let finished = writer.finish(fs).and_then(|_| Reader::open(fs, &path));
@@ -168,7 +172,8 @@ fn finish(core: &Core, making: Making) -> Result<(), EngineError> {
             Ok(())
         }
         Err(error) => {
-            // Whichever name it has by now. What cannot be removed goes at the next opening, or is found to be whole.
+            // The file may have either name. If deleting it fails, the next start deletes it or
+            // finds it complete.
             let _ = fs
                 .remove(&with_suffix(&path, MADE_SUFFIX))
                 .or_else(|_| fs.remove(&path));

@@ -1,19 +1,21 @@
-//! Snapshots of a data folder: made beside the work, received part by part, installed so that a crash cannot split them.
+//! Creates, receives and installs the snapshots of a data directory. Replica removal runs here too,
+//! so that it is serialized with installs.
 //!
 //! ```text
-//! mod      what is asked for
-//! work     what is under way, by turns: on a thread, or by `step`
-//! catalog  the complete ones, who reads them, and which may go
-//! make     from a view of the store, a chunk at a time
-//! stream   the same, for somebody who reads along: a backup, of which nothing is written here
-//! receive  from a peer, a part at a time
-//! install  in place of store and log
-//! backup   what several of them have together
-//! base     where the log begins then; also when a crash comes between the two
-//! remove   a group goes from this node
+//! mod       requests and the job queue
+//! worker    the snapshot thread, which advances tasks round-robin
+//! catalog   the complete snapshots and their lifetime
+//! create    writes a snapshot file, one chunk at a time
+//! stream    streams a snapshot to a backup reader, without a file
+//! receive   receives a snapshot from a peer, one part at a time
+//! install   replaces a group's state and log with a snapshot
+//! backup    checks that a set of snapshots covers all keys
+//! log_base  restarts the log after an install or a split
+//! remove    removes a replica from this node
 //! ```
-//! In the folder `snapshots`: `<group>-<index>-<term>.snap`, complete; with `.made` behind it, being made, removed when the folder is
-//! opened; with `.part` behind it, being received, kept. Names are made of numbers here, never of what a peer says.
+//! A complete snapshot is `snapshots/<group>-<index>-<term>.snap`. The additional suffix `.made`
+//! marks a file that is being created, which is deleted at startup. `.part` marks one that is being
+//! received, which is kept. File names are built from numbers, never from text sent by a peer.
 
 mod backup;
 mod base;
@@ -47,38 +49,39 @@ use crate::snapshot::{
 };
 
 pub(super) const SNAPSHOT_FOLDER: &str = "snapshots";
-/// Behind the name of a snapshot that is being made, and of one that is being received.
+/// The file name suffixes of snapshots that are being created and received.
 const MADE_SUFFIX: &str = ".made";
 const PART_SUFFIX: &str = ".part";
 
-/// What is wanted.
+/// A request to the snapshot thread.
 pub(crate) enum Request {
-    /// One of the present.
+    /// Creates a snapshot of the applied state.
     Create { group: u32 },
-    /// One of a cut, or with 0 of the present, is going to be read along, and not kept.
+    /// Opens a backup stream over a cross-shard snapshot, or over the applied state if
+    /// `cross_shard_id` is 0.
     Stream { group: u32, cut: u64 },
-    /// The next bytes of it.
+    /// Reads the next bytes of a stream.
     StreamNext { stream: u32 },
-    /// One is going to come.
+    /// Starts or resumes receiving a snapshot.
     Begin { group: u32, announced: Received },
-    /// A part of it.
+    /// Delivers one part of the snapshot that is being received.
     Part {
         group: u32,
         number: u32,
         bytes: Vec<u8>,
     },
-    /// It is to take the place of what is there. `conf`: the membership to be noted, instead of the snapshot's.
+    /// Installs a received snapshot. `conf` overrides the snapshot's configuration.
     Install {
         group: u32,
         index: u64,
         term: u64,
         conf: Option<(u64, Vec<u8>)>,
     },
-    /// This replica of the group, and all before it, are gone for ever.
+    /// Permanently removes the group's replica, and tombstones all ids up to `replica_id`.
     Remove { group: u32, replica: u64 },
 }
 
-/// Whom to tell what came of a request.
+/// Sends the response to one request.
 struct Asker {
     queues: Arc<Queues>,
     tag: u32,
@@ -101,23 +104,24 @@ impl Asker {
 
 enum Job {
     Asked(Request, Asker),
-    /// Nobody reads this stream any more.
     EndStream(u32),
-    /// A thread has let go of the engine: so it does of its streams.
+    /// Closes the streams of handles that have been detached.
     EndAbandoned,
-    /// Files that nobody needs any more go. One that cannot be removed goes at the next opening.
+    /// Deletes the files that the catalog has dropped. A file that cannot be deleted is retried at
+    /// the next start.
     Tidy,
-    /// So does what was received of a snapshot that is of no use any more to this group.
+    /// Deletes this group's partly received snapshot, which is obsolete.
     Outgrown(u32),
 }
 
+/// The snapshot state that the snapshot thread shares with other threads.
 #[derive(Default)]
 pub(crate) struct Snapshots {
     jobs: Mutex<VecDeque<Job>>,
     wake: Condvar,
     work: Mutex<Work>,
     pub catalog: Mutex<Catalog>,
-    /// What each group is receiving, or was: its last entry, and the file of its parts.
+    /// The index and the partial file of the snapshot that each group is receiving.
     receiving: Mutex<BTreeMap<u32, (u64, PathBuf)>>,
 }
 
@@ -127,20 +131,21 @@ impl Snapshots {
         self.wake.notify_all();
     }
 
-    /// Drops what is under way, and with it the view that keeps the store open. Received parts stay.
+    /// Drops all jobs and tasks, including their read snapshots, which keep the store open. Partly
+    /// received files are kept.
     pub fn clear(&self) {
         self.jobs.lock().clear();
         *self.work.lock() = Work::default();
     }
 
-    /// Changes the catalog, and has files removed that nobody needs then.
+    /// Updates the catalog, and schedules the deletion of the files that it drops.
     pub fn change(&self, change: impl FnOnce(&mut Catalog)) {
         change(&mut self.catalog.lock());
         self.jobs.lock().push_back(Job::Tidy);
         self.wake.notify_all();
     }
 
-    /// The log of each group begins behind `compacted`: snapshots that it does not follow go.
+    /// See `Catalog::drop_compacted`.
     pub fn cut(&self, compacted: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_outrun(compacted) {
             self.jobs.lock().push_back(Job::Tidy);
@@ -156,19 +161,19 @@ impl Snapshots {
         }
     }
 
-    /// The view that this stream reads from is let go.
+    /// Schedules closing a stream, which releases its read snapshot.
     pub fn end_stream(&self, stream: u32) {
         self.jobs.lock().push_back(Job::EndStream(stream));
         self.wake.notify_all();
     }
 
-    /// The same for all streams of threads that are detached.
+    /// Schedules closing all streams of detached handles.
     pub fn end_abandoned_streams(&self) {
         self.jobs.lock().push_back(Job::EndAbandoned);
         self.wake.notify_all();
     }
 
-    /// Each group is as far as `applied` says: what is being received of older states helps nobody, and goes.
+    /// Cancels receiving the snapshots that are not ahead of their group's `applied` index.
     pub fn outgrow(&self, applied: &dyn Fn(u32) -> u64) {
         for (group, (index, _)) in &*self.receiving.lock() {
             if *index <= applied(*group) {
@@ -178,7 +183,8 @@ impl Snapshots {
         }
     }
 
-    /// Queues a request; its answer comes under `tag`. Too many of them: the answer is ERAFT_OVERLOADED.
+    /// Queues a request, whose response arrives with `tag`. If too many are pending, the response
+    /// is ERAFT_OVERLOADED.
     pub fn ask(&self, request: Request, tag: u32, asker: &Arc<Queues>) {
         let reserved = match &request {
             Request::Part { bytes, .. } => bytes.len(),
@@ -215,12 +221,12 @@ fn file(dir: &Path, place: Place) -> PathBuf {
     folder(dir).join(snapshot_name(place))
 }
 
-/// The same file under another name.
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(format!("{}{suffix}", path.display()))
 }
 
-/// Appends a part of a complete snapshot to `out`. Reads the disk. One that cannot be read is not offered any more.
+/// Reads one part of a complete snapshot from disk and appends it to `out`. An unreadable snapshot
+/// is dropped from the catalog.
 pub(super) fn read_part(
     core: &Core,
     id: &SnapshotId,
@@ -242,7 +248,8 @@ pub(super) fn read_part(
     })
 }
 
-/// It helps nobody, here or elsewhere: another one is to be made, or received.
+/// Returns true if the error makes the snapshot useless, so that a new one must be created or
+/// received.
 fn is_unreadable(error: &SnapshotError) -> bool {
     matches!(
         error,
@@ -254,7 +261,7 @@ fn busy(what: &str) -> EngineError {
     EngineError::new(ErrorCode::Overloaded, what)
 }
 
-/// A snapshot file's refusal, for the one who asked.
+/// Converts a snapshot file error into the error that the caller receives.
 pub(super) fn snapshot_error(error: &SnapshotError) -> EngineError {
     let code = match error {
         SnapshotError::Damaged { .. } => ErrorCode::DataDamaged,

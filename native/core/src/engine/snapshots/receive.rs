@@ -1,4 +1,5 @@
-//! Snapshots that peers send. One at a time for each group; what is there of it survives a restart.
+//! Receives snapshots from peers, one at a time per group. A partly received snapshot survives a
+//! restart.
 
 use std::path::Path;
 
@@ -9,11 +10,11 @@ use crate::engine::lock::io_error;
 use crate::snapshot::{Reader, Received, Receiver, SnapshotError, snapshot_of};
 use crate::store::Store;
 
-/// The number of a part, as an answer.
+/// The number of the next part to send, encoded as the response payload.
 type Next = [u8; 4];
 
-/// Begins, or goes on with what is kept of the same snapshot. Answers the part that is wanted next; the number of parts if it is
-/// complete.
+/// Starts receiving a snapshot, or resumes if parts of it are on disk. Returns the number of the
+/// next part to send, which equals the part count if the snapshot is complete.
 pub(super) fn begin(
     core: &Core,
     work: &mut Work,
@@ -39,14 +40,14 @@ pub(super) fn begin(
         return match same {
             true => Ok(announced.parts.to_le_bytes()),
             false => Err(EngineError::bad_request(
-                "a complete snapshot has this id, and is another one",
+                "a different snapshot with this id already exists",
             )),
         };
     }
     let applied = core.store.applied(group).index;
     if announced.index <= applied {
         return Err(EngineError::bad_request(format!(
-            "a snapshot of index {} is no use where {applied} is applied",
+            "the snapshot at index {} is obsolete: index {applied} is already applied",
             announced.index
         )));
     }
@@ -71,15 +72,15 @@ pub(super) fn begin(
     take_over(core, work, group, receiver)
 }
 
-/// As much has come by the log meanwhile.
+/// Stops receiving the group's snapshot and deletes the partial file.
 pub(super) fn give_up(core: &Core, work: &mut Work, group: u32) {
     if let Some((_, path)) = core.snapshots.receiving.lock().remove(&group) {
         work.receiving.remove(&group);
-        let _ = core.fs.remove(&path); // it is complete, or goes at the next opening
+        let _ = core.fs.remove(&path); // a leftover is deleted at the next start
     }
 }
 
-/// The parts of snapshots of the group that nobody sends any more.
+/// Deletes the group's partial files other than `partial_path`.
 fn remove_others(core: &Core, group: u32, part_path: &Path) -> Result<(), EngineError> {
     let folder = folder(&core.dir);
     let names = core.fs.list(&folder).map_err(|e| io_error(&folder, &e))?;
@@ -93,7 +94,7 @@ fn remove_others(core: &Core, group: u32, part_path: &Path) -> Result<(), Engine
     Ok(())
 }
 
-/// Takes part `number`. Answers as `begin` does.
+/// Verifies and writes part `number`. Returns the same as `begin`.
 pub(super) fn part(
     core: &Core,
     work: &mut Work,
@@ -109,7 +110,8 @@ pub(super) fn part(
     }) {
         Ok(()) => take_over(core, work, group, receiver),
         Err(error) => {
-            // What was refused has changed nothing; after a failure of the disk the sender has to begin again.
+            // A rejected part leaves the receiver usable. After a disk error, the sender must call
+            // `begin` again.
             if matches!(
                 error,
                 SnapshotError::Refused { .. } | SnapshotError::Damaged { .. }
@@ -121,6 +123,8 @@ pub(super) fn part(
     }
 }
 
+/// Adds the snapshot to the catalog if it is complete, and otherwise keeps the receiver for the
+/// next part.
 fn take_over(
     core: &Core,
     work: &mut Work,

@@ -1,4 +1,5 @@
-//! A replica goes from this node for ever: `store/removal.rs` says in which order, and why.
+//! Permanently removes a replica from this node. `store/removal.rs` explains the order of the
+//! steps.
 
 use super::{Asker, Task, Turn, Work, busy, folder, receive, tidy};
 use crate::engine::births;
@@ -15,14 +16,14 @@ pub(super) struct Removing {
     stage: Stage,
 }
 
-/// What comes next.
+/// The next step of a removal, in order.
 enum Stage {
-    /// Apply comes to an end, and is shut out.
+    /// Waits for the group's apply work to finish, then suspends it.
     Exclude,
-    /// From here on there is no way back.
+    /// Removes the group from the store. This cannot be undone.
     State,
     Log,
-    /// Until this ticket is durable.
+    /// Waits until this WAL sequence number is durable.
     LogDurable(u64),
     Finish,
 }
@@ -34,11 +35,11 @@ pub(super) fn begin(core: &Core, work: &mut Work, (group, replica): (u32, u64), 
         .position(|(task, _)| task.group() == group);
     if let Some(at) = known {
         if !matches!(work.tasks[at].0, Task::Make(_)) {
-            return asker.tell(Err(&busy("the group is being installed or removed")));
+            return asker.tell(Err(&busy("a snapshot install or removal of this group is in progress")));
         }
         if let Some((Task::Make(making), asker)) = work.tasks.remove(at) {
             making.abandon(core);
-            asker.tell(Err(&busy("the group is going to be removed")));
+            asker.tell(Err(&busy("snapshot creation was cancelled because the replica is being removed")));
         }
     }
     let removing = Removing {
@@ -49,7 +50,7 @@ pub(super) fn begin(core: &Core, work: &mut Work, (group, replica): (u32, u64), 
     work.tasks.push_back((Task::Remove(removing), asker));
 }
 
-/// One step of it.
+/// Runs one step of the removal, then requeues the task or responds.
 pub(super) fn turn(core: &Core, work: &mut Work, mut removing: Removing, asker: Asker) -> Turn {
     match advance(core, work, &mut removing) {
         Ok(Some(turn)) => {
@@ -68,7 +69,7 @@ pub(super) fn turn(core: &Core, work: &mut Work, mut removing: Removing, asker: 
     }
 }
 
-/// None: it is done.
+/// Runs the current stage. Returns `None` when the removal is complete.
 fn advance(
     core: &Core,
     work: &mut Work,
@@ -78,7 +79,9 @@ fn advance(
     removing.stage = match removing.stage {
         Stage::Exclude if !core.applying.exclude(group) => return Ok(Some(Turn::Later)),
         Stage::Exclude => {
-            drop_snapshots(core, work, group)?; // first, as the rest needs room on a disk that they may have filled
+            // Delete snapshots first: they may have filled the disk, and the later steps need
+            // space.
+            drop_snapshots(core, work, group)?;
             Stage::State
         }
         Stage::State => {
@@ -119,7 +122,8 @@ fn advance(
     Ok(Some(Turn::Done))
 }
 
-/// The group can do without any: what it still has stands in store and log.
+/// Deletes all of the group's snapshots. This is safe at any time, because the store and the log
+/// hold all of its data.
 fn drop_snapshots(core: &Core, work: &mut Work, group: u32) -> Result<(), EngineError> {
     receive::give_up(core, work, group);
     core.snapshots.catalog.lock().drop_group(group);
@@ -127,7 +131,7 @@ fn drop_snapshots(core: &Core, work: &mut Work, group: u32) -> Result<(), Engine
     remove_files(&*core.fs, &core.dir, group)
 }
 
-/// A full disk is no failure: the same is tried again.
+/// Schedules a retry if the disk is full, and returns any other error.
 fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, EngineError> {
     if !matches!(error, StoreError::DiskFull { .. }) {
         return Err(store_error(error));
@@ -136,7 +140,8 @@ fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, Engin
     Ok(Some(Turn::Later))
 }
 
-/// Removes whatever there is of snapshots of a group, durably: a crash must not bring them back when nobody looks for them any more.
+/// Durably deletes the group's complete and partial snapshot files. If a crash brought them back
+/// after the removal, nothing would delete them.
 pub(in crate::engine) fn remove_files(
     fs: &dyn FileSystem,
     dir: &std::path::Path,
@@ -164,9 +169,9 @@ pub(in crate::engine) fn remove_files(
 fn failed(group: u32, error: &EngineError) -> EngineError {
     EngineError::told(
         ErrorCode::Failed,
-        &format!("group {group} could not be removed from here, and this replica has stopped"),
+        &format!("cannot remove the replica of group {group}; this node has stopped"),
         &error.message,
-        "check the device and its file system, then start again: opening the folder goes on with the removal",
-        "other replicas of the group have its data",
+        "check the disk and its file system, then restart the node; the removal resumes at startup",
+        "the group's other replicas have its data",
     )
 }

@@ -1,11 +1,12 @@
-//! A snapshot of the present for somebody who reads along: a backup. Nothing of it is written here, so it needs no space, and its
-//! first byte comes at once, however large the store is.
+//! Streams a snapshot to a backup reader. Nothing is written to disk, so a backup needs no space
+//! and starts immediately, regardless of the store's size.
 //!
-//! SAFETY: a backup holds everything that was applied when it was asked for.
-//! Claim:   it is the state of one moment, not before the request came in.
-//! Why:     each stream has a view of its own, opened by the request or its cut; none is shared with a snapshot that was begun before.
-//! Rests:   as `make.rs`.
-//! Checked: tests/engine/snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
+//! SAFETY: a backup contains everything that was applied when it was requested.
+//! Claim:   it is the state at one point in time, no earlier than the request.
+//! Why:     each stream has its own read snapshot, pinned by the request or by its cross-shard
+//!          snapshot. It is never shared with a snapshot that was started earlier.
+//! Assumes: the same as native/core/src/engine/snapshots/make.rs.
+//! Tested:  tests/engine/snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
 
 use std::sync::Arc;
 
@@ -17,20 +18,21 @@ use crate::engine::queues::Queues;
 use crate::snapshot::Encoder;
 use crate::store::Export;
 
-/// Each keeps what is overwritten meanwhile on the disk.
+/// Maximum number of open streams. Each one pins overwritten data on disk.
 const STREAMS_MAX: usize = 8;
 
 pub(super) struct Stream {
     number: u32,
-    /// Whose thread reads it.
+    /// The completion queues of the handle that reads the stream.
     reader: Arc<Queues>,
-    /// The header, until it is taken.
+    /// The encoded header, until it has been read.
     header: Option<Vec<u8>>,
-    /// None: all parts were handed out.
+    /// `None` once all parts have been read.
     rest: Option<(Export, Encoder)>,
 }
 
-/// Begins one, of a cut or with 0 of the present. Answers its number.
+/// Opens a stream over the cross-shard snapshot `cross_shard_id`, or over the applied state if that
+/// is 0. Returns the encoded stream id.
 pub(super) fn begin(
     core: &Core,
     work: &mut Work,
@@ -42,7 +44,7 @@ pub(super) fn begin(
         return Err(busy("a snapshot is being installed"));
     }
     if work.streams.len() >= STREAMS_MAX {
-        return Err(busy("too many backups are being read"));
+        return Err(busy("too many backups are in progress; retry later"));
     }
     let export = match cut {
         0 => export(core, group)?,
@@ -62,7 +64,7 @@ pub(super) fn begin(
     Ok(number.to_le_bytes())
 }
 
-/// The bytes that follow; none: that was all.
+/// Returns the stream's next bytes. An empty result marks the end.
 pub(super) fn next(work: &mut Work, number: u32) -> Result<Vec<u8>, EngineError> {
     let found = work
         .streams
@@ -91,15 +93,14 @@ pub(super) fn next(work: &mut Work, number: u32) -> Result<Vec<u8>, EngineError>
 }
 
 fn given_up() -> EngineError {
-    EngineError::new(ErrorCode::SnapshotLost, "the backup was given up")
+    EngineError::new(ErrorCode::SnapshotLost, "the backup was aborted: its snapshot no longer exists")
 }
 
-/// Nobody reads it any more.
 pub(super) fn end(work: &mut Work, number: u32) {
     work.streams.retain(|stream| stream.number != number);
 }
 
-/// Threads that have ended read nothing any more.
+/// Closes the streams of detached handles.
 pub(super) fn end_abandoned(work: &mut Work) {
     work.streams.retain(|stream| !stream.reader.is_detached());
 }

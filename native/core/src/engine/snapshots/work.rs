@@ -1,4 +1,4 @@
-//! What is under way, and by whose turn it goes on: one thread does it, or `step`.
+//! The snapshot thread. It handles requests and advances long-running tasks round-robin.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -11,29 +11,30 @@ use super::{Asker, Job, Request, install, make, receive, remove, stream, tidy};
 use crate::engine::core::Core;
 use crate::snapshot::Receiver;
 
-/// What cannot go on now is looked at again: it waits for space, for the log's disk, or for the applying of a burst.
+/// The backoff for a task that is waiting for disk space, WAL durability or an apply batch.
 const PAUSE_FIRST: Duration = Duration::from_millis(2);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 
-/// After a piece of work. That it waited long for the disk is no reason to rest as long.
+/// Upper bound of the pause after a step, so that a step that waited for the disk does not cause a
+/// long pause.
 const REST_LONGEST: Duration = Duration::from_millis(50);
-/// Keys and values.
+/// The rate limit for the keys and values that an install writes to the store.
 const INSTALLED_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
 
-/// What is under way; touched by whoever does the work, and by nobody else.
+/// The state of running tasks, streams and receives. Only the snapshot thread accesses it.
 #[derive(Default)]
 pub(super) struct Work {
-    /// How many were begun since the opening, streams included.
+    /// The number of snapshots and streams started since the engine was opened.
     pub(super) made: u64,
-    /// Of each group one at most. They take turns.
+    /// At most one task per group, in round-robin order.
     pub(super) tasks: VecDeque<(Task, Asker)>,
     pub(super) streams: Vec<Stream>,
     pub(super) receiving: BTreeMap<u32, Receiver>,
-    /// The last turn went to the reader of a backup.
+    /// If true, a task runs next, before another job.
     pub(super) read_along: bool,
 }
 
-/// What takes many turns.
+/// An operation that takes many steps.
 pub(super) enum Task {
     Make(Box<Making>),
     Install(Box<Installing>),
@@ -61,21 +62,21 @@ impl Work {
     }
 }
 
-/// What a look at the work has brought.
+/// The outcome of one step of the worker.
 pub(super) enum Turn {
     Done,
-    /// So many bytes of keys and values into the store.
+    /// This many bytes of keys and values were written to the store.
     Wrote(usize),
-    /// There is some, and it cannot go on now.
+    /// There is work, but it cannot proceed now.
     Later,
     Nothing,
 }
 
 /// Body of the snapshot thread. Returns when the engine stops.
 ///
-/// Nobody waits for a snapshot as clients wait for their answers, and what it takes is taken from them. So the thread rests
-/// after each piece of work as long as that took; and the store, which pays several times for what is written to it, is given
-/// no more than `INSTALLED_BYTES_PER_SECOND`.
+/// Snapshot work is throttled, because it competes with client requests. After each step the thread
+/// pauses for as long as the step took. Installs are limited to `INSTALL_BYTES_PER_SECOND`, because
+/// of the store's write amplification.
 pub(crate) fn run(core: &Core) {
     let mut pause = PAUSE_FIRST;
     while !core.stopped() {
@@ -111,14 +112,16 @@ fn wait(core: &Core, pause: Duration) {
     }
 }
 
-/// Stepped mode: one request, or one chunk of what is under way. False: there is nothing, or nothing to be done about it now.
+/// Handles one request or advances one task in stepped mode. Returns false if nothing can make
+/// progress.
 pub(crate) fn step(core: &Core) -> bool {
     matches!(turn(core), Turn::Done | Turn::Wrote(_))
 }
 
 fn turn(core: &Core) -> Turn {
     let work = &mut *core.snapshots.work.lock();
-    // By turns: readers ask again and again, and must not hold up a snapshot that a follower waits for.
+    // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
+    // that a follower needs.
     if std::mem::take(&mut work.read_along) {
         let turn = go_on(core, work);
         if matches!(turn, Turn::Done | Turn::Wrote(_)) {
@@ -134,7 +137,7 @@ fn turn(core: &Core) -> Turn {
     go_on(core, work)
 }
 
-/// One piece of what is under way: of the task whose turn it is, or of the next that need not wait.
+/// Advances the first task, in round-robin order, that can make progress.
 fn go_on(core: &Core, work: &mut Work) -> Turn {
     let mut turn = Turn::Nothing;
     for _ in 0..work.tasks.len() {
