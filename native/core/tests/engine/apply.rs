@@ -1,4 +1,5 @@
-//! Apply: in log order, each record once, inline or on the thread; results in the same order.
+//! Records are applied once and in log order, inline or on the apply thread, and their results keep
+//! that order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -49,7 +50,7 @@ fn small_bursts_are_inline_and_large_ones_are_not() {
     assert!(!held.apply(GROUP, large, true).unwrap());
     assert!(
         !held.apply(GROUP, last, true).unwrap(),
-        "small, but behind a large one"
+        "a small entry queued after a large one is not applied inline"
     );
     assert_eq!(held.applied(GROUP).unwrap(), 1);
     settle(&held);
@@ -89,7 +90,8 @@ fn results_go_out_in_whole_records() {
     }
     settle(&held);
     held.apply(GROUP, 4, true).unwrap();
-    let whole = held.poll().results_bytes as usize + 4 * 8; // each head is 8 bytes wider outside
+    // Each returned header is 8 bytes longer than the queued one.
+    let whole = held.poll().results_bytes as usize + 4 * 8;
     let needed = held.results(&mut []);
     assert!(needed < 0 && -needed as usize <= whole / 4);
     let mut room = vec![0; (-needed) as usize + 3];
@@ -116,15 +118,16 @@ fn apply_waits_while_results_are_not_taken() {
         submit(&held, &mut log, &[put(n, n)]).unwrap();
     }
     settle(&held);
-    held.apply(GROUP, 2, true).unwrap(); // passes the threshold, and still fits
+    held.apply(GROUP, 2, true).unwrap(); // Exceeds the limit, but is still accepted.
     assert!(
         !held.apply(GROUP, 3, true).unwrap(),
-        "there is no room for more"
+        "the result queue is full"
     );
     settle(&held);
     assert_eq!(held.applied(GROUP).unwrap(), 2);
     assert_eq!(take_results(&held).len(), 2);
-    // Room again, nobody applies, a small burst: but 3 is queued, and its results are wanted.
+    // The queue has space and the batch is small, but entry 3 is still pending and its results were
+    // requested.
     assert!(!held.apply(GROUP, 4, false).unwrap());
     settle(&held);
     assert_eq!(held.applied(GROUP).unwrap(), 4);
@@ -214,7 +217,7 @@ fn the_call_is_coalesced_until_it_is_armed_again() {
         ticket = submit(&held, &mut log, &[put(n, n)]).unwrap().0;
     }
     woken.recv_timeout(HANG_TIMEOUT).unwrap();
-    // Not armed again: however much becomes durable, nobody calls.
+    // Until `poll` re-arms the notification, further durable writes do not trigger it.
     let second = Attachment::new(held.engine().clone(), Some(signal().0)).unwrap();
     wait_until(|| second.poll().durable >= ticket);
     assert_eq!(calls.load(Ordering::SeqCst), 1);

@@ -1,5 +1,5 @@
-//! The power fails at every file operation of a scripted run: what was acknowledged is found again, and the store that
-//! comes back is exactly what some prefix of the log says.
+//! Cuts the power at every file operation of a scripted run. Everything acknowledged must be
+//! recovered, and the recovered store must equal the result of some prefix of the log.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,24 @@ use eraft_core::sys::Fault;
 use crate::support::batches::{self, Batch, GROUP, Log};
 use crate::support::engines::*;
 
-/// What the outside world was told, and what was asked for.
+/// The submissions that the script made, and the progress that the engine reported.
 #[derive(Default)]
 struct Told {
     uid: Option<u64>,
-    /// `set_member_known` has returned.
+    /// True once `set_member_known` has returned.
     known: bool,
     term: u64,
-    /// The last index reported durable, the last one submitted, the last one whose results were handed out.
+    /// The last log index reported as durable. The next two fields hold the last submitted and the
+    /// last applied index.
     durable: u64,
     submitted: u64,
     applied: u64,
-    /// (ticket, term, last index) of what was submitted.
+    /// The WAL sequence number, term and last log index of each submission.
     tickets: Vec<(u64, u64, u64)>,
 }
 
-/// Record n writes these: unique values, one key often overwritten, one appended to.
+/// Returns the batches of record `n`. They write a unique key, overwrite two keys and append to
+/// another.
 fn commands(n: u64) -> Vec<Batch> {
     let filler = vec![n as u8; 700];
     let unique = put(n, n).put(b"often", format!("{n}").as_bytes());
@@ -38,7 +40,7 @@ fn commands(n: u64) -> Vec<Batch> {
     ]
 }
 
-/// What a store says that has applied records 1 to n.
+/// Returns the expected contents of the store after records 1 to `n`.
 fn expected(n: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut map = BTreeMap::new();
     for n in 1..=n {
@@ -63,7 +65,7 @@ fn small(name: &str) -> Options {
     }
 }
 
-/// Submits the next record of the script; returns its ticket and index.
+/// Submits the next record of the script, and returns its WAL sequence number and log index.
 fn next(held: &Attachment, log: &mut Log) -> Result<(u64, u64), EngineError> {
     let n = log.index + 1;
     submit(held, log, &commands(n))
@@ -80,7 +82,8 @@ fn note(held: &Attachment, told: &mut Told) {
     told.applied = told.applied.max(held.applied(GROUP).unwrap_or(0));
 }
 
-/// Steps until idle, asking after each step; an error when the engine has failed.
+/// Steps the engine until it is idle, recording its progress after each step. Returns the engine's
+/// failure, if any.
 fn run(held: &Attachment, told: &mut Told) -> Result<(), EngineError> {
     loop {
         let more = held.step()?;
@@ -94,7 +97,7 @@ fn run(held: &Attachment, told: &mut Told) -> Result<(), EngineError> {
     }
 }
 
-/// The scripted run, from an empty disk. Ends early when the disk does.
+/// Runs the script on an empty disk. Returns early with an error if the disk fails.
 fn script(name: &str, told: &mut Told) -> Result<(), EngineError> {
     let held = open(small(name))?;
     told.uid = Some(held.identity()?.uid);
@@ -119,7 +122,8 @@ fn script(name: &str, told: &mut Told) -> Result<(), EngineError> {
         held.apply(GROUP, told.durable, true)?;
         run(&held, told)?;
         take_results(&held);
-        // The owner allows more than the store has flushed: only every other time is there a flush.
+        // Requests truncation beyond the flushed index: the store is flushed only in every second
+        // term.
         held.truncate(GROUP, told.applied)?;
         run(&held, told)?;
         if term % 2 == 0 {
@@ -131,28 +135,28 @@ fn script(name: &str, told: &mut Told) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Opens what the crash has left, and holds it against what was told.
+/// Reopens the engine after a crash, and checks its state against `observed`.
 fn check(name: &str, told: &Told, seed: u64) {
     let held = open(small(name)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     let identity = held.identity().unwrap();
     if let Some(uid) = told.uid {
-        assert_eq!(identity.uid, uid, "another replica, seed {seed}");
+        assert_eq!(identity.uid, uid, "the directory id changed, seed {seed}");
     }
     assert!(
         !told.known || !identity.blank,
-        "a promise forgotten, seed {seed}"
+        "the node is uninitialized again, seed {seed}"
     );
     let Some(group) = held.recovered().first().cloned() else {
         assert_eq!(
             (told.term, told.durable),
             (0, 0),
-            "everything is gone, seed {seed}"
+            "acknowledged state was lost entirely, seed {seed}"
         );
         return;
     };
     assert!(
         group.log.hard_state.term >= told.term,
-        "a vote is lost, seed {seed}"
+        "an acknowledged vote was lost, seed {seed}"
     );
     let last = group.log.last_index;
     assert!(
@@ -163,7 +167,7 @@ fn check(name: &str, told: &Told, seed: u64) {
     assert!(group.flushed >= group.log.compacted_index && group.flushed <= last);
     assert_eq!(
         group.applied.index, group.flushed,
-        "closing is a crash for the store"
+        "the store recovers only flushed state"
     );
     matches(&held, group.applied.index, seed);
     held.apply(GROUP, last, false).unwrap();
@@ -174,7 +178,7 @@ fn check(name: &str, told: &Told, seed: u64) {
         held.failure()
     );
     matches(&held, last, seed);
-    // And it lives on.
+    // The recovered engine accepts new writes.
     let mut log = Log {
         index: last,
         term: group.log.hard_state.term.max(1),
@@ -205,7 +209,7 @@ fn matches(held: &Attachment, index: u64, seed: u64) {
     );
     let mut room = vec![0; MIB];
     held.read(GROUP, &frames, &mut room).unwrap();
-    settle(held); // what is not in memory comes as an answer
+    settle(held); // A read that needs the disk completes through the response queue.
     let (_, entries) = match take_answers(held).pop() {
         Some((1, 0, bytes)) => batches::read_result(&bytes),
         Some(other) => panic!("seed {seed}: {other:?}"),
@@ -250,7 +254,7 @@ fn power_fails_at_every_file_operation() {
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
         let mut told = Told::default();
-        // A run whose lost operation was one of the last may not notice.
+        // The script may succeed if the power fails during one of its last operations.
         let _ = script(&name, &mut told);
         crash_memory(&name, operation).unwrap();
         check(&name, &told, operation);
@@ -302,12 +306,12 @@ fn a_full_disk_refuses_nothing_that_was_taken() {
     files.set_capacity(Some(files.used() + 8 * 1024));
     let mut tickets = Vec::new();
     while !held.poll().disk_full {
-        assert!(log.index < 500, "never full");
+        assert!(log.index < 500, "the disk never became full");
         tickets.push(next(&held, &mut log).unwrap().0);
         settle(&held);
     }
-    assert_eq!(held.poll().failed, 0, "a full disk is no failure");
-    held.apply(GROUP, 1, false).unwrap(); // reads and applies go on
+    assert_eq!(held.poll().failed, 0, "a full disk must not fail the engine");
+    held.apply(GROUP, 1, false).unwrap(); // Apply and reads still work.
     settle(&held);
     assert_eq!(value(&held, 1), Some(b"value-1".to_vec()));
     files.set_capacity(None);

@@ -1,4 +1,4 @@
-//! The controls of in-memory disks: sizes, rot, and what is known to be durable.
+//! Fault injection on in-memory disks: capacity limits, bit rot, copies and crashes.
 
 use eraft_core::engine::{
     ErrorCode, copy_memory, forget_memory, limit_memory, memory_files, rot_memory,
@@ -7,7 +7,7 @@ use eraft_core::engine::{
 use crate::support::batches::{self, GROUP, Log};
 use crate::support::engines::*;
 
-/// Twenty entries, one a frame, and a clean end.
+/// Writes 20 entries, one per WAL frame, and shuts down cleanly.
 fn fill(name: &str) {
     let held = open(memory(name)).unwrap();
     let mut log = Log::default();
@@ -29,7 +29,7 @@ fn rot_is_always_found_and_follows_its_seed() {
         let before = memory_files(&name).unwrap().operations();
         let done = rot_memory(&name, seed).unwrap();
         let files = memory_files(&name).unwrap();
-        assert_eq!(files.operations(), before, "looking is no operation");
+        assert_eq!(files.operations(), before, "injecting bit rot does not count as a disk operation");
         assert!(done.contains("/data/log/0000000000000001.log"), "{done}");
         assert_eq!(
             refusal(open(memory(&name))),
@@ -111,7 +111,7 @@ fn a_disk_that_is_full_says_so_and_goes_on_when_it_has_space() {
     settle(&held);
     assert!(!held.poll().disk_full && held.poll().durable >= ticket);
 
-    // The store meets it when it is flushed, and then refuses to be written, as RocksDB does.
+    // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
     held.apply(GROUP, 5, false).unwrap();
     settle(&held);
     engine.set_capacity(Some(0)).unwrap();
@@ -133,7 +133,7 @@ fn a_disk_that_is_full_says_so_and_goes_on_when_it_has_space() {
     assert_eq!(refusal(open(memory(&name))), ErrorCode::Io);
 }
 
-/// Whoever hears that the disk is full writes nothing: nothing but time shows that there is space again.
+/// Callers stop writing while the disk is full, so the engine must check for free space on a timer.
 #[test]
 fn a_store_that_was_full_finds_out_by_itself() {
     let name = disk_name("full-store");
@@ -150,11 +150,11 @@ fn a_store_that_was_full_finds_out_by_itself() {
     assert!(held.poll().disk_full);
     held.set_now(1_000).unwrap();
     settle(&held);
-    assert!(held.poll().disk_full, "there is still no space");
+    assert!(held.poll().disk_full, "the disk is still full");
     engine.set_capacity(None).unwrap();
     held.set_now(1_500).unwrap();
     settle(&held);
-    assert!(held.poll().disk_full, "it is not looked at all the time");
+    assert!(held.poll().disk_full, "free space is checked only periodically");
     held.set_now(2_000).unwrap();
     settle(&held);
     assert!(!held.poll().disk_full && held.poll().failed == 0);
@@ -162,7 +162,6 @@ fn a_store_that_was_full_finds_out_by_itself() {
     close(held);
 }
 
-/// At any moment a crash leaves at least what `durable` says.
 #[test]
 fn a_crash_leaves_what_was_durable() {
     for seed in 0..40 {

@@ -1,21 +1,22 @@
-//! Results before the write: what reads see meanwhile, what brings the write about, and what a failed one or a crash takes.
+//! Execution returns results before they are written to RocksDB. These tests cover reads in that
+//! interval, the triggers for the write, failed writes and crashes.
 
 use eraft_core::engine::{Attachment, Cause, Engine, ErrorCode, Options, memory_store};
 
 use crate::support::batches::{Batch, GROUP, Log, Reply, Row};
 use crate::support::engines::*;
 
-/// Submits a record, and sees to it that it is on the disk.
+/// Submits a record, waits until it is durable, and returns its index.
 fn durable(held: &Attachment, log: &mut Log, batches: &[Batch]) -> u64 {
     let index = submit(held, log, batches).unwrap().1;
     settle(held);
     index
 }
 
-/// The same, and evaluates it inline; its replies.
+/// Submits a record, executes it inline once it is durable, and returns its replies.
 fn evaluate(held: &Attachment, log: &mut Log, batches: &[Batch]) -> Vec<Reply> {
     let index = durable(held, log, batches);
-    assert!(held.evaluate(GROUP, index).unwrap(), "not inline");
+    assert!(held.evaluate(GROUP, index).unwrap(), "the entry was not executed inline");
     let mut results = take_results(held);
     assert_eq!(results.len(), 1);
     assert_eq!(results[0].0, index);
@@ -34,7 +35,7 @@ fn peek(held: &Attachment, key: &[u8]) -> Result<Vec<u8>, i64> {
         .map_err(|_| length)
 }
 
-/// More than is written inline.
+/// A value that is too large to be written inline.
 const LARGE: [u8; 5000] = [7; 5000];
 
 #[test]
@@ -47,16 +48,16 @@ fn results_are_out_before_the_write_and_the_index_of_reads_stays() {
         ErrorCode::BadRequest
     );
     assert!(held.evaluate(GROUP, index).unwrap());
-    assert!(held.evaluate(GROUP, index).unwrap(), "again does nothing");
+    assert!(held.evaluate(GROUP, index).unwrap(), "executing again does nothing");
     assert_eq!(take_results(&held)[0].2[0].first_revision, 1);
     settle(&held);
     assert_eq!((applied(&held), held.revision(GROUP).unwrap()), (0, 0));
     assert!(held.apply(GROUP, index, true).unwrap());
     assert_eq!((applied(&held), held.revision(GROUP).unwrap()), (1, 1));
-    assert!(take_results(&held).is_empty(), "results go out once");
+    assert!(take_results(&held).is_empty(), "results are returned only once");
 }
 
-/// A read for an index asks for `apply` up to it.
+/// A read that requires a log index calls `apply` up to that index.
 #[test]
 fn a_demand_writes_what_was_evaluated_small_or_large() {
     let held = open(memory(&disk_name("demand"))).unwrap();
@@ -69,7 +70,7 @@ fn a_demand_writes_what_was_evaluated_small_or_large() {
     evaluate(&held, &mut log, &[Batch::new().put(b"large", &LARGE)]);
     assert!(
         !held.apply(GROUP, 4, false).unwrap(),
-        "the thread writes it"
+        "a large batch is written by the apply thread"
     );
     assert_eq!(applied(&held), 3);
     settle(&held);
@@ -77,7 +78,8 @@ fn a_demand_writes_what_was_evaluated_small_or_large() {
     assert_eq!(value(&held, 3), Some(b"value-3".to_vec()));
 }
 
-/// Whoever asks for no index finds at least what was answered here.
+/// A read that requires no log index must still see every write whose result this node has
+/// returned.
 #[test]
 fn what_was_answered_is_shown_or_on_its_way() {
     let held = open(memory(&disk_name("show"))).unwrap();
@@ -87,10 +89,10 @@ fn what_was_answered_is_shown_or_on_its_way() {
     evaluate(&held, &mut log, &[put(1, 2)]);
     assert_eq!(peek(&held, b"key-0001"), Ok(b"value-2".to_vec()));
     evaluate(&held, &mut log, &[Batch::new().put(b"large", &LARGE)]);
-    assert_eq!(peek(&held, b"large"), Err(-2), "ask again, or read");
+    assert_eq!(peek(&held, b"large"), Err(-2), "a cached read misses while the write is pending");
     settle(&held);
     assert_eq!(peek(&held, b"large"), Ok(LARGE.to_vec()));
-    // What nobody was answered may stay as it is.
+    // A pending write whose result was not returned need not be visible.
     durable(&held, &mut log, &[Batch::new().put(b"large", b"small now")]);
     held.apply(GROUP, 4, false).unwrap();
     let index = durable(&held, &mut log, &[Batch::new().put(b"l", &LARGE)]);
@@ -114,7 +116,8 @@ fn a_failed_write_is_tried_again_and_nothing_of_it_is_forgotten() {
             assert!(!held.step().unwrap());
         }
         assert_eq!(applied(&held), before);
-        // Evaluation goes on meanwhile: blind writes at once, others behind the write.
+        // Execution continues during the retries. Blind writes run at once; commands that read wait
+        // for the pending write.
         evaluate(&held, &mut log, &[put(1000, n)]);
         let index = durable(&held, &mut log, &[Batch::new().append(b"all", &[n as u8])]);
         if applied(&held) == before {
@@ -143,7 +146,8 @@ fn a_failed_write_comes_before_the_records_that_wait_for_it() {
     memory_store(&name).unwrap().refuse_writes(2);
     assert!(!held.apply(GROUP, 1, false).unwrap());
     assert!(!held.step().unwrap());
-    // It has to look into the store, behind what could not be written. On a thread, each step in vain is a pause of up to a second.
+    // The append must read the store, so it waits for the failed write. The number of steps
+    // matters: on a thread, each failed step costs a backoff of up to a second.
     assert!(!held.apply(GROUP, index, false).unwrap());
     for _ in 0..5 {
         held.step().unwrap();
@@ -203,7 +207,7 @@ fn the_log_is_kept_until_the_store_has_it() {
     held.flush().unwrap();
     held.truncate(GROUP, 200).unwrap();
     settle(&held);
-    assert_eq!(held.compacted(GROUP).unwrap(), 0, "nothing is written");
+    assert_eq!(held.compacted(GROUP).unwrap(), 0, "nothing has been written to the store yet");
     held.apply(GROUP, 200, false).unwrap();
     settle(&held);
     held.flush().unwrap();
@@ -224,8 +228,9 @@ fn a_clean_end_writes_what_was_answered() {
     assert_eq!(value(&held, 1), Some(b"value-1".to_vec()));
 }
 
-/// A session's increments, each answered before it is written; crashes, writes and flushes fall anywhere between. Whatever
-/// the crash took, a duplicate of any unacknowledged batch is answered as the first copy was, and counts once.
+/// A session sends increments, and each result is returned before its write. Crashes, writes and
+/// flushes occur at varying points. A duplicate of any unacknowledged batch must get the original
+/// reply and must not be applied again.
 #[test]
 fn a_crash_between_answer_and_write_changes_no_answer() {
     for crash_at in 1..=24u64 {
@@ -253,7 +258,7 @@ fn a_crash_between_answer_and_write_changes_no_answer() {
                 held.engine().crash(n).unwrap();
                 held = open(memory(&name)).unwrap();
                 let group = &held.recovered()[0];
-                assert_eq!(group.log.last_index, log.index, "answered is durable");
+                assert_eq!(group.log.last_index, log.index, "every entry whose result was returned is durable");
                 assert!(group.applied.index < log.index || n % 35 == 0);
                 held.apply(GROUP, log.index, n % 2 == 0).unwrap();
                 settle(&held);
@@ -284,7 +289,8 @@ fn a_crash_between_answer_and_write_changes_no_answer() {
     }
 }
 
-/// With threads: evaluated inline while the apply thread writes, small and large, blind and not; in order, nothing twice.
+/// Entries are executed inline while the apply thread writes batches of varying size. Each entry
+/// must run once, in log order.
 #[test]
 fn evaluation_goes_on_beside_writes() {
     let (notify, calls) = signal();
@@ -302,7 +308,7 @@ fn evaluation_goes_on_beside_writes() {
             assert_eq!(
                 replies[0].rows[0],
                 Row::number(next as i64),
-                "counts its records"
+                "the counter equals the number of records"
             );
             next += 1;
         }
@@ -324,7 +330,8 @@ fn evaluation_goes_on_beside_writes() {
         }
         let before = held.revision(GROUP).unwrap();
         if n % 10 == 0 && before > 0 {
-            // No read sees a part of a record, or less than `applied` says. Before the first write there is nothing to read.
+            // A read sees only whole records, and at least the applied revision. There is nothing
+            // to read before the first write.
             let (revision, entries) = read(&held, &[b"count"]);
             let count = entries[0].as_ref().map(|entry| entry.revision);
             assert!(revision >= before && revision % 2 == 0);

@@ -1,4 +1,5 @@
-//! What ends an engine, and what it merely refuses: unknown kinds, failed disks, panics, too much at once, garbage.
+//! Errors that fail the engine (unknown record kinds, disk errors, panics), and errors that only
+//! reject a request (overload, invalid input).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
@@ -35,7 +36,8 @@ fn an_unknown_record_kind_stops_the_replica_before_it() {
     let mut room = [0; 64];
     assert_eq!(refusal(held.read(GROUP, &[], &mut room)), ErrorCode::Failed);
     close(held);
-    // What was acknowledged is there, and what cannot be applied still cannot.
+    // After a restart, all acknowledged entries are still in the log, including the one that cannot
+    // be applied.
     let held = open(memory(&name)).unwrap();
     assert_eq!(held.recovered()[0].log.last_index, 3);
     assert!(held.failure().is_none());
@@ -61,12 +63,12 @@ fn a_failed_log_fails_the_engine() {
 
 const PANIC_PAYLOAD: &str = "injected panic";
 
-/// Notify that panics at its first call from a thread of this name.
+/// Returns a notification callback that panics the first time the named thread calls it.
 fn panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
     let (inner, calls) = signal();
     let done = AtomicBool::new(false);
     let notify = move || {
-        inner(); // before the panic: a call that was lost would leave the test waiting
+        inner(); // Notify before panicking, or the test would wait forever.
         let here = std::thread::current();
         if here.name() == Some(thread) && !done.swap(true, Ordering::SeqCst) {
             panic!("{PANIC_PAYLOAD}");

@@ -1,4 +1,4 @@
-//! Replicas get the same writes, and must not all flush in the same moment.
+//! All nodes receive the same writes, but they must not all flush at the same moment.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use eraft_core::engine::Options;
 use crate::support::batches::{Batch, GROUP, Log};
 use crate::support::engines::*;
 
-/// The record with which a replica flushes for the first time.
+/// Returns the log index at which an engine with this entropy flushes for the first time.
 fn first_flush(entropy: u8, sizes: impl Fn(&mut Options)) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), None);

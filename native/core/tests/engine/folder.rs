@@ -1,4 +1,5 @@
-//! The folder as a whole: it must exist, stay where it is, open on a full disk, and know its own openings.
+//! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
+//! and incarnations.
 
 use std::path::Path;
 
@@ -51,12 +52,13 @@ fn a_folder_that_was_removed_or_exchanged_ends_the_replica() {
         }
         held.flush().unwrap();
         settle(&held);
-        let error = held.failure().expect("it is noticed");
+        let error = held.failure().expect("the engine detects the removal");
         assert_error(&error, ErrorCode::Failed, Cause::FilesRemoved);
     }
 }
 
-/// Votes and an entry: what a leader needs, so that the cluster can be read.
+/// After each restart the node must be able to persist a vote and one entry. A new leader needs
+/// both before it can serve reads.
 #[test]
 fn a_full_disk_can_be_opened_again_and_again() {
     let name = disk_name("reserve");
@@ -114,7 +116,7 @@ fn an_older_copy_does_not_know_later_openings() {
     assert!(first != second && held.has_opening(first).unwrap());
     assert_eq!(held.notes().unwrap(), b"of others");
     close(held);
-    // Last night's copy of the file comes back.
+    // Restores an older copy of the file, as from a backup.
     let files = memory_files(&name).unwrap();
     let path = Path::new("/data").join(OPENINGS_FILE);
     let bytes = eraft_core::sys::read_file(&old, &path).unwrap();
@@ -130,7 +132,7 @@ fn an_older_copy_does_not_know_later_openings() {
         .log
         .damage
         .clone()
-        .expect("still in doubt");
+        .expect("the log is still marked for repair");
     assert_eq!(
         (&damage.description[..], damage.known),
         ("it is an old copy", false)
@@ -140,7 +142,8 @@ fn an_older_copy_does_not_know_later_openings() {
     assert_eq!(life(5).recovered()[0].log.damage, None);
 }
 
-/// Peers say hello while the replica notes that it is whole again: two threads write one file.
+/// Peer handshakes can arrive while a repair completes, and then two threads write the incarnations
+/// file.
 #[test]
 fn notes_and_repairs_do_not_get_in_each_others_way() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Several groups in one engine: what one of them waits for holds up no other.
+//! Several groups in one engine: a group that is blocked must not block the others.
 
 use eraft_core::engine::{Attachment, Options, ReadOutcome, SnapshotInfo, memory_store};
 use eraft_core::record::{self, Header};
@@ -9,7 +9,7 @@ use crate::support::engines::*;
 
 const OTHER: u32 = 7;
 
-/// The next record of `log`, as one of another group.
+/// Builds the next record of `log`, with its group id changed to `group`.
 fn record_of(group: u32, log: &mut Log, key: u64) -> Vec<u8> {
     let sealed = log.record(&[put(key, u64::from(group) * 100 + key)]);
     let view = record::parse(&sealed).unwrap();
@@ -41,12 +41,12 @@ fn value_in(held: &Attachment, group: u32, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// The bytes of the answer under `tag`, which must be good.
+/// Returns the bytes of the response with `tag`. Panics if it is an error.
 fn good(held: &Attachment, tag: u32) -> Vec<u8> {
     settle(held);
     let answers = take_answers(held);
     let answer = answers.into_iter().find(|answer| answer.0 == tag);
-    let (_, status, bytes) = answer.expect("it is answered");
+    let (_, status, bytes) = answer.expect("a response");
     assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
     bytes
 }
@@ -54,7 +54,7 @@ fn good(held: &Attachment, tag: u32) -> Vec<u8> {
 fn snapshot(held: &Attachment, group: u32) -> (SnapshotInfo, Vec<Vec<u8>>) {
     held.create_snapshot(group, 1).unwrap();
     good(held, 1);
-    let info = held.latest_snapshot(group).unwrap().expect("it is made");
+    let info = held.latest_snapshot(group).unwrap().expect("a snapshot was created");
     let part = |number| {
         held.read_snapshot(&info.id, number, 2).unwrap();
         good(held, 2)
@@ -93,7 +93,8 @@ fn snapshots_of_equal_index_and_term_are_kept_apart() {
         (sent[1].0.index, sent[1].0.term)
     );
     let held = open(second(&to)).unwrap();
-    // Both come at the same time; the process ends between their parts, and neither begins anew.
+    // Both transfers run at once. The receiver restarts after the first part of each, and both
+    // resume from there.
     let next = |held: &Attachment, tag| u32::from_le_bytes(good(held, tag).try_into().unwrap());
     for (info, parts) in &sent {
         held.receive_snapshot(info.group, announced(info), 3)
@@ -128,7 +129,7 @@ fn snapshots_of_equal_index_and_term_are_kept_apart() {
     }
 }
 
-/// Between any two steps of the installation, the other group is written, applied and read.
+/// The other group writes and executes an entry between any two steps of the installation.
 #[test]
 fn an_installation_shuts_out_its_own_group_alone() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
@@ -164,7 +165,8 @@ fn an_installation_shuts_out_its_own_group_alone() {
     assert_eq!(held.digest(OTHER).unwrap(), leader.digest(OTHER).unwrap());
 }
 
-/// A group that is shut out cannot be written. So what it holds in memory must not stop the others.
+/// A suspended group cannot write its executed entries, so the memory that they use must not block
+/// other groups.
 #[test]
 fn an_installation_of_the_fullest_group_stops_no_other() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
@@ -207,7 +209,7 @@ fn an_installation_of_the_fullest_group_stops_no_other() {
     }
     held.evaluate(1, 1).unwrap();
     let steps = (0..1000).take_while(|_| held.step().unwrap()).count();
-    assert!(steps < 1000, "it spins");
+    assert!(steps < 1000, "the engine never becomes idle");
     assert_eq!(take_results(&held).len(), 1);
     assert_eq!(held.digest(OTHER).unwrap(), leader.digest(OTHER).unwrap());
 }

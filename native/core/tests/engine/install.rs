@@ -1,4 +1,5 @@
-//! A received snapshot takes the place of everything, on a replica that lives: what is there then, and what is seen meanwhile.
+//! Installing a received snapshot on a running replica: the resulting state, and reads during the
+//! installation.
 
 use eraft_core::engine::{Attachment, ErrorCode, Options, rot_memory};
 
@@ -12,7 +13,7 @@ fn it_replaces_state_sessions_and_log() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, log) = leader(&from);
     let (held, _) = follower(&to, 6, 2);
-    // Read before, so that it is remembered; evaluated and not written, so that it is pending.
+    // Reading the key first puts it into the row cache, which the installation must invalidate.
     assert_eq!(value(&held, 101), Some(b"value-1".to_vec()));
     let info = transfer(&leader, &held);
     install(&held, &info);
@@ -32,10 +33,11 @@ fn it_replaces_state_sessions_and_log() {
     assert_eq!(
         held.latest_snapshot(GROUP).unwrap(),
         Some(info),
-        "it can be sent on"
+        "the installed snapshot can be sent to other replicas"
     );
 
-    // The log goes on behind it, and the session is known: a duplicate changes nothing, the next batch counts on.
+    // The log continues after the snapshot, and the session is known: a duplicate has no effect,
+    // and the next batch is applied.
     let duplicate = Batch::of(18, 2, 0).increment(b"counter", 1);
     let next = Batch::of(18, 3, 2).increment(b"counter", 1);
     for held in [&leader, &held] {
@@ -59,14 +61,15 @@ fn it_replaces_state_sessions_and_log() {
     assert_eq!(
         (group.log.hard_state.term, group.log.hard_state.commit),
         (4, 20),
-        "the term stays"
+        "the term is unchanged"
     );
     assert_eq!(group.log.conf, Some((5, b"members".to_vec())));
     assert_eq!(digest(&again), digest(&leader));
 }
 
-/// What was written behind the snapshot is lost with its revisions and times: a leader gives the same entries again.
-/// Also when it is repaired, and opened again, before it gets any.
+/// When entries after the snapshot are lost, the log's revision and time must go back too, because
+/// the leader sends the same entries again. This must also hold if the node is repaired and
+/// restarted before it receives any entry.
 #[test]
 fn a_damaged_log_begins_behind_the_snapshot_with_its_revisions_and_times() {
     let mut anew = 0;
@@ -113,7 +116,7 @@ fn a_damaged_log_begins_behind_the_snapshot_with_its_revisions_and_times() {
         let log = &held.recovered()[0].log;
         assert_eq!((&log.damage, log.last_index), (&None, 20), "seed {seed}");
         let facts = (log.last_time, log.next_revision);
-        assert_eq!(facts, (info.time, 21), "seed {seed}: as it was repaired");
+        assert_eq!(facts, (info.time, 21), "seed {seed}: after the repair");
     }
     assert!(anew > 0);
 }
@@ -124,7 +127,7 @@ fn an_empty_replica_gets_everything() {
     let (leader, log) = leader(&from);
     let held = open(second(&to)).unwrap();
     let info = transfer(&leader, &held);
-    // The host notes a membership of its own.
+    // The caller supplies a configuration that overrides the snapshot's.
     held.install_snapshot(
         GROUP,
         info.index,
@@ -157,7 +160,7 @@ fn what_the_log_holds_behind_that_very_entry_stays() {
     let info = create(&leader);
     let held = open(second(&to)).unwrap();
     held.submit(&[], hard_state(3, 0, 0)).unwrap();
-    // The follower has the leader's log, and three entries more, and has applied four.
+    // The follower has the leader's log plus three more entries, and has applied the first four.
     let mut bytes = vec![0; MIB];
     let read = leader.read_tail(GROUP, 1, 20, MIB, &mut bytes).unwrap();
     held.submit(&bytes[..read as usize], Vec::new()).unwrap();
@@ -214,7 +217,7 @@ fn reads_go_on_and_older_views_keep_what_they_see() {
     let second = batches::scan_page(&good(&held, 32));
     assert_eq!(
         second.entries[0].key, b"key-0100",
-        "a pinned view is of one moment"
+        "a pinned scan still sees the old state"
     );
     assert_eq!(value(&held, 16), Some(b"value-16".to_vec()));
 }
@@ -232,7 +235,7 @@ fn nothing_is_made_or_applied_meanwhile() {
     held.create_snapshot(GROUP, 42).unwrap();
     held.install_snapshot(GROUP, info.index, info.term, None, 43)
         .unwrap();
-    // An apply that comes too late finds it done.
+    // By now the installation has superseded the entries that this call would apply.
     for _ in 0..8 {
         held.step().unwrap();
     }

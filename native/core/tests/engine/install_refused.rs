@@ -1,4 +1,5 @@
-//! Snapshots that are not received or not installed: what is refused, what waits, what ends the replica; nothing is lost by it.
+//! Snapshot transfers and installations that are rejected, delayed or fail the engine. None of them
+//! may lose data.
 
 use std::path::Path;
 
@@ -23,7 +24,8 @@ fn an_older_snapshot_changes_nothing() {
         assert_eq!(refused(&held, 1), ErrorCode::BadRequest);
         drop(held);
         eraft_core::engine::forget_memory(&to);
-        // It was wanted when it came, and no more when it is to be installed.
+        // The snapshot is newer than the state when it is received, but no longer when it is
+        // installed.
         let (held, mut log) = follower(&to, 6, 3);
         send(&parts(&leader, &info), &info, &held);
         for n in 6..entries {
@@ -32,7 +34,6 @@ fn an_older_snapshot_changes_nothing() {
         held.install_snapshot(GROUP, info.index, info.term, None, 2)
             .unwrap();
         assert_eq!(refused(&held, 2), ErrorCode::BadRequest);
-        // Or while its file is read.
         assert_eq!(digest(&held), before);
         write(&held, &mut log, &[put(1, 1)]);
         drop(held);
@@ -67,14 +68,15 @@ fn a_damaged_or_foreign_file_is_refused_before_anything_is_touched() {
     let (held, _) = follower(&to, 6, 2);
     let before = digest(&held);
     held.install_snapshot(GROUP, 20, 3, None, 1).unwrap();
-    assert_eq!(refused(&held, 1), ErrorCode::Io, "there is none");
+    assert_eq!(refused(&held, 1), ErrorCode::Io, "no snapshot was received");
     let info = transfer(&leader, &held);
     let fs = memory_files(&to).unwrap();
     let path = Path::new("/data/snapshots/00000001-0000000000000014-0000000000000003.snap");
     let good_bytes = sys::read_file(&*fs, path).unwrap();
     for at in [30, 200, good_bytes.len() - 60, good_bytes.len() - 1] {
         if held.latest_snapshot(GROUP).unwrap().is_none() {
-            send(&parts(&leader, &info), &info, &held); // the damaged one is gone, so that it can come again
+            // The corrupted file was deleted, so send it again.
+            send(&parts(&leader, &info), &info, &held);
         }
         let mut bad = good_bytes.clone();
         bad[at] ^= 4;
@@ -117,12 +119,12 @@ fn a_part_out_of_order_or_of_nothing_is_refused() {
     assert_eq!(refused(&held, 3), ErrorCode::BadRequest);
     held.receive_part(GROUP, 0, &parts[0], 4).unwrap();
     assert_eq!(number(&good(&held, 4)), 1);
-    // A restart of the receiver: it goes on there.
+    // After a restart, the receiver resumes at the same part.
     close(held);
     let held = open(second(&to)).unwrap();
     held.receive_snapshot(GROUP, announced(&info), 5).unwrap();
     assert_eq!(number(&good(&held, 5)), 1);
-    // Another snapshot is announced: that one begins.
+    // Announcing another snapshot discards the partial file.
     let other = Received {
         id: [1; 16],
         index: 21,
@@ -143,7 +145,7 @@ fn a_part_out_of_order_or_of_nothing_is_refused() {
     assert_eq!(
         number(&good(&held, 7)),
         info.parts,
-        "it is complete already"
+        "the snapshot is already complete"
     );
 }
 
@@ -211,7 +213,7 @@ fn it_waits_for_an_apply_that_waits() {
     settle(&held);
     held.apply(GROUP, index, false).unwrap();
     settle(&held);
-    assert_eq!(held.applied(GROUP).unwrap(), 6, "there is no space for it");
+    assert_eq!(held.applied(GROUP).unwrap(), 6, "the full disk blocks apply");
     held.install_snapshot(GROUP, info.index, info.term, None, 1)
         .unwrap();
     settle(&held);

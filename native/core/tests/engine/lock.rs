@@ -16,14 +16,15 @@ fn one_opener_among_processes() {
     let dir = tempfile::tempdir().unwrap();
     let here = options(dir.path(), None);
     close(open(here.clone()).unwrap());
-    // flock(1) holds the lock as another eraft would; its child says when, and holds on until its input ends.
+    // flock(1) takes the lock as another eraft process would. Its child prints a line once the lock
+    // is held, and exits when its input closes.
     let mut other = Command::new("flock")
         .arg(dir.path().join("LOCK"))
         .args(["sh", "-c", "echo locked; read line"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("flock of util-linux");
+        .expect("flock from util-linux is installed");
     let mut line = String::new();
     let output = other.stdout.as_mut().unwrap();
     BufReader::new(output).read_line(&mut line).unwrap();

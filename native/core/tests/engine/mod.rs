@@ -1,4 +1,4 @@
-//! The engine: the log and the store together in one data directory.
+//! The storage engine: the WAL and the store together in one data directory.
 
 mod apply;
 mod crash;

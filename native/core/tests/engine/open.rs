@@ -1,4 +1,5 @@
-//! Whose folder is it, and do its parts belong together: what opening accepts, and how it refuses.
+//! The checks made when a data directory is opened: its identity, and whether its WAL and store
+//! belong together.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +16,7 @@ fn on_disk(dir: &Path) -> Options {
     options(dir, None)
 }
 
-/// Ten entries, durable, applied and flushed.
+/// Writes, applies and flushes ten entries.
 fn fill(held: &Attachment) {
     let mut log = Log::default();
     held.set_member_known().unwrap();
@@ -47,7 +48,7 @@ fn a_folder_is_formatted_once_and_found_again() {
     assert!(!held.identity().unwrap().blank);
     close(held);
 
-    // Other randomness, no cluster asked for: the folder knows.
+    // With other entropy and no bootstrap id, the identity comes from the directory.
     let again = open(Options {
         entropy: [9; 32],
         founders: None,
@@ -82,7 +83,7 @@ fn another_cluster_or_replica_is_refused_and_nothing_changes() {
     };
     assert_error(&open_error(other), ErrorCode::DataMismatch, cause);
     assert_eq!(fs::read(dir.path().join(IDENTITY_FILE)).unwrap(), before);
-    drop(open(on_disk(dir.path())).expect("the refusals have let the folder go"));
+    drop(open(on_disk(dir.path())).expect("the failed opens released the lock"));
 }
 
 #[test]
@@ -147,13 +148,13 @@ fn an_emptied_log_is_refused() {
     fs::rename(dir.path().join("log"), dir.path().join("elsewhere")).unwrap();
     let refused = open_error(on_disk(dir.path()));
     assert_error(&refused, ErrorCode::DataDamaged, Cause::LogMissing);
-    // With files, but of another life: the store knows more than the log.
+    // With the empty WAL of another directory, the store is ahead of the log.
     let other = tempfile::tempdir().unwrap();
     close(open(on_disk(other.path())).unwrap());
     fs::rename(other.path().join("log"), dir.path().join("log")).unwrap();
     let refused = open_error(on_disk(dir.path()));
     assert_error(&refused, ErrorCode::DataDamaged, Cause::GroupMissingFromLog);
-    // Put back together, all is well.
+    // With the original WAL, the directory opens again.
     fs::remove_dir_all(dir.path().join("log")).unwrap();
     fs::rename(dir.path().join("elsewhere"), dir.path().join("log")).unwrap();
     drop(open(on_disk(dir.path())).unwrap());
@@ -199,7 +200,7 @@ fn an_emptied_store_is_replayed_or_refused() {
     let held = open(on_disk(dir.path())).unwrap();
     fill(&held);
     close(held);
-    // The log still has everything: nothing is lost.
+    // The log is complete, so the store is rebuilt from it.
     fs::remove_dir_all(dir.path().join("store")).unwrap();
     let held = open(on_disk(dir.path())).unwrap();
     assert_eq!(held.recovered()[0].applied.index, 0);
@@ -208,14 +209,14 @@ fn an_emptied_store_is_replayed_or_refused() {
     assert_eq!(value(&held, 9), Some(b"value-9".to_vec()));
     held.flush().unwrap();
     settle(&held);
-    // Entries that only the store has: segments full of them go.
+    // Writes until a segment is deleted, so that some entries exist only in the store.
     let mut log = Log {
         index: 10,
         next_revision: 11,
         ..Log::default()
     };
     while held.compacted(GROUP).unwrap() == 0 {
-        assert!(log.index < 1000, "nothing is truncated");
+        assert!(log.index < 1000, "the log is never truncated");
         let big = batches::Batch::new().put(b"big", &[1; 8192]);
         submit(&held, &mut log, &[big]).unwrap();
         settle(&held);
@@ -259,7 +260,7 @@ fn a_store_of_another_replica_is_refused() {
 fn a_folder_without_permission_is_an_io_error() {
     // SAFETY: geteuid has no arguments and no effects.
     if unsafe { libc::geteuid() } == 0 {
-        // Permissions do not hold root back: a file where the folder should be does.
+        // Permissions do not apply to root, so put a file where the directory should be.
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
         assert_eq!(
@@ -310,7 +311,7 @@ fn an_engine_is_found_by_its_token_while_it_is_open() {
     let held = open(memory(&disk_name("token"))).unwrap();
     let token = held.engine().token();
     let second = Attachment::new(Engine::find(token).unwrap(), None).unwrap();
-    drop(held); // the second one keeps it open
+    drop(held); // The second handle keeps the engine open.
     second.identity().unwrap();
     drop(second);
     assert!(Engine::find(token).is_none());

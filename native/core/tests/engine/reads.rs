@@ -1,4 +1,5 @@
-//! Reads: from memory at once, the rest as answers over the same view; scans, records of the log; limits.
+//! Reads, scans, log fetches and their limits. A cached key is read synchronously. Other keys are
+//! read later from the same read snapshot, and returned through the response queue.
 
 use eraft_core::engine::{Attachment, Engine, ErrorCode, Options, ReadOutcome};
 use eraft_core::record;
@@ -6,12 +7,12 @@ use eraft_core::record;
 use crate::support::batches::{Batch, GROUP, Log, Scan, read_batch, read_result, scan_page};
 use crate::support::engines::*;
 
-/// Records 1 to `count` applied; everything flushed, reopened without a warm cache.
+/// Applies and flushes records 1 to `count`, and reopens the engine so that its cache is empty.
 fn cold(name: &str, count: u64) -> Attachment {
     let held = open(memory(name)).unwrap();
     let mut log = Log::default();
     for n in 1..=count {
-        // The large values stand between the keys and the blocks that opening reads.
+        // The filler values keep the test keys out of the blocks that are read at startup.
         let filler = Batch::new().put(format!("filler-{n}").as_bytes(), &[n as u8; 8_192]);
         submit(&held, &mut log, &[put(n, n), filler]).unwrap();
     }
@@ -48,11 +49,11 @@ fn what_is_not_in_memory_comes_as_an_answer_over_the_same_view() {
     assert_eq!(
         (number(0), number(4)),
         (0, 1),
-        "the one on the disk comes later"
+        "the read of the key on disk is deferred"
     );
-    assert!(number(8) > 0, "the one in the memtable is answered at once");
+    assert!(number(8) > 0, "the key in the memtable is read synchronously");
     assert_eq!(number(12), 2);
-    // What is applied meanwhile is not in the view.
+    // A write that is applied after the read began is not in its read snapshot.
     submit(&held, &mut log, &[put(3, 999)]).unwrap();
     settle_log(&held);
     held.apply(GROUP, 22, false).unwrap();
@@ -68,7 +69,7 @@ fn what_is_not_in_memory_comes_as_an_answer_over_the_same_view() {
     assert_eq!(value(&held, 3), Some(b"value-999".to_vec()));
 }
 
-/// Steps the log alone, so that queued reads stay queued: log frames come first.
+/// Steps only until the WAL queue is empty. WAL writes have priority, so queued reads stay queued.
 fn settle_log(held: &Attachment) {
     while held.poll().queued_bytes > 0 {
         assert!(held.step().unwrap());
@@ -88,13 +89,13 @@ fn answers_what_there_is_room_for() {
     ]
     .concat();
     let ReadOutcome::Needs(bytes) = held.read(GROUP, &frames, &mut [0; 10]).unwrap() else {
-        panic!("it fits?")
+        panic!("the response should not fit into 10 bytes")
     };
     let mut room = vec![0; bytes];
     assert_eq!(
         held.read(GROUP, &frames, &mut room).unwrap(),
         ReadOutcome::Written(bytes),
-        "the first frame alone"
+        "only the first frame fits"
     );
     assert!(take_answers(&held).is_empty());
     room.resize(MIB, 0);
@@ -108,12 +109,12 @@ fn answers_what_there_is_room_for() {
         (answers[0].0, answers[0].1),
         (2, u32::from(ErrorCode::BadRequest.wire()))
     );
-    assert!(!answers[0].2.is_empty(), "a refusal has a message");
+    assert!(!answers[0].2.is_empty(), "an error response has a message");
     for cut in [frames.len() - 9, 5] {
         assert_eq!(
             refusal(held.read(GROUP, &frames[..cut], &mut room)),
             ErrorCode::BadRequest,
-            "cut at {cut}"
+            "truncated to {cut} bytes"
         );
     }
 }
@@ -151,7 +152,7 @@ fn scans_page_over_a_pinned_view_until_it_is_closed() {
         )
         .unwrap();
         settle(&held);
-        take_answers(&held).pop().expect("an answer")
+        take_answers(&held).pop().expect("a response")
     };
     let (tag, status, bytes) = ask(1, 1);
     assert_eq!((tag, status), (1, 0));
@@ -224,7 +225,7 @@ fn records_come_from_memory_or_from_disk() {
     assert_eq!(
         held.read_tail(GROUP, 1, 30, MIB, &mut room).unwrap(),
         0,
-        "nothing is in memory after opening"
+        "no records are in memory after a restart"
     );
     held.fetch(GROUP, 5, 9, 100_000, 7).unwrap();
     held.fetch(GROUP, 5, 30, 1, 8).unwrap();
@@ -283,7 +284,7 @@ fn answers_that_nobody_takes_are_bounded() {
     );
     held.fetch(GROUP, 1, 1, MIB, 3).unwrap();
     settle(&held);
-    assert_eq!(take_answers(&held)[0].1, 0, "taken: there is room again");
+    assert_eq!(take_answers(&held)[0].1, 0, "the queue has space again");
 }
 
 #[test]

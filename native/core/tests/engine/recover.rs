@@ -1,4 +1,5 @@
-//! What is left of a cluster becomes another one, and a folder takes the place of the one that it was made of.
+//! Unsafe recovery: a surviving node's data becomes a new cluster, whose directory replaces the old
+//! one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use crate::support::snapshots::{self, digest};
 
 const SKIPPED: u64 = 1 << 32;
 
-/// One entry is applied and flushed; what the two behind it do, nobody knows to be committed.
+/// Returns a node with one applied and flushed entry, followed by two entries that are not known to
+/// be committed.
 fn survivor(dir: &Path) -> Attachment {
     let held = open(options(dir, None)).unwrap();
     let mut log = Log {
@@ -51,7 +53,7 @@ fn recover(held: &Attachment, dir: &Path, snapshots: &[SnapshotId]) -> PathBuf {
     recover_folder(held.engine(), snapshots, b"alone".to_vec(), options).unwrap()
 }
 
-/// From memory or from the disk.
+/// Reads a value from memory or from disk.
 fn stored(held: &Attachment, key: u64) -> Option<Vec<u8>> {
     let mut room = vec![0; MIB];
     let batch = read_batch(&[format!("key-{key:04}").as_bytes()], false);
@@ -81,7 +83,7 @@ fn all_of_the_log_counts_and_the_old_folder_stays_as_it_was() {
     assert_eq!(
         stored(&held, 2),
         Some(b"swapped".to_vec()),
-        "conditions see the revisions that they were made for"
+        "conditions are checked against the original revisions"
     );
     let identity = held.identity().unwrap();
     assert_eq!((identity.replica, identity.blank), (1, true));
@@ -95,7 +97,7 @@ fn all_of_the_log_counts_and_the_old_folder_stays_as_it_was() {
         (group.applied.revision, group.log.next_revision),
         (SKIPPED + 3, SKIPPED + 4)
     );
-    // An interrupted call is repeated.
+    // Repeating the call, as after an interruption, gives the same result.
     assert_eq!(recover(&held, &dir, &[]), kept);
     close(held);
 
@@ -125,7 +127,8 @@ fn a_snapshot_that_has_arrived_counts() {
     forget_memory(&name);
 }
 
-/// Fails from the n-th change on, as if the process had ended.
+/// A file system that allows the given number of changes and fails all later ones, as if the
+/// process had died.
 struct Ending(AtomicU32);
 
 impl Ending {
@@ -133,7 +136,7 @@ impl Ending {
         let left = self.0.load(Ordering::Relaxed);
         self.0.store(left.saturating_sub(1), Ordering::Relaxed);
         match left {
-            0 => Err(io::Error::other("the end")),
+            0 => Err(io::Error::other("simulated crash")),
             _ => Ok(()),
         }
     }

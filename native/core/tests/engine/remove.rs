@@ -1,5 +1,5 @@
-//! Replicas that go from a node for ever: whatever fails meanwhile, what is left is the whole replica or its tombstone, and siblings in the
-//! same space keep everything.
+//! Removing a replica from a node. After any failure, either the whole replica or only its
+//! tombstone remains, and other groups in the same keyspace keep their data.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::support::stories::{LASTS, Story, small};
 
 const REPLICA: u64 = 7 << 32 | 1;
 
-/// Three groups in one space; group 2 has made a snapshot, too.
+/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
 fn siblings(name: &str, story: &mut Story) -> Attachment {
     let held = open(small(name)).unwrap();
     story.live(&held, &mut BTreeMap::new()).unwrap();
@@ -27,7 +27,7 @@ fn remove(held: &Attachment, group: u32) -> Result<(), EngineError> {
     try_answer(held, 9).map(drop)
 }
 
-/// Nothing is left of it but its tombstone.
+/// Returns true if only the group's tombstone remains.
 fn is_gone(held: &Attachment, group: u32) -> bool {
     held.removed().unwrap() == [(group, REPLICA)]
         && held.place(group).unwrap().is_none()
@@ -56,7 +56,7 @@ fn a_replica_goes_and_comes_back_under_a_higher_id() {
     for group in [GROUP, 3] {
         story.check(&held, group).unwrap();
     }
-    // Its hard state begins anew.
+    // The new replica starts with a fresh hard state, so a lower term is accepted.
     held.submit(&[], vec![(2, vote(3, 8))]).unwrap();
     settle(&held);
     assert_eq!(held.durable(2).unwrap().hard_state, vote(3, 8));
@@ -65,7 +65,7 @@ fn a_replica_goes_and_comes_back_under_a_higher_id() {
     assert_eq!(
         held.durable(2).unwrap().hard_state,
         vote(3, 8),
-        "a vote of the new replica"
+        "the new replica's vote survives a crash"
     );
     send(&parts, &info, &held);
     install(&held, &info);
@@ -73,7 +73,7 @@ fn a_replica_goes_and_comes_back_under_a_higher_id() {
     assert_eq!(
         held.removed().unwrap(),
         [(2, REPLICA)],
-        "the old one stays removed"
+        "the old replica's tombstone remains"
     );
     close(held);
     let held = open(small(&name)).unwrap();
@@ -93,7 +93,7 @@ fn a_group_that_was_never_here_leaves_a_tombstone_that_forbids_its_birth() {
     assert!(is_gone(&held, 2) && held.births().unwrap().is_empty());
 }
 
-/// A split that the group has made must not be lost with its log.
+/// The child of a split must survive the removal of the parent's log, which holds the split entry.
 #[test]
 fn a_parent_goes_and_its_children_stay() {
     let name = disk_name("parent");
@@ -112,10 +112,10 @@ fn a_parent_goes_and_its_children_stay() {
 fn check(name: &str, story: &mut Story, told: bool, what: &str) {
     let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
     let gone = is_gone(&held, 2);
-    assert!(gone || !told, "{what}: it was told of, and is undone");
+    assert!(gone || !told, "{what}: an acknowledged removal was undone");
     assert!(
         gone || held.removed().unwrap().is_empty(),
-        "{what}: half removed"
+        "{what}: the replica is only partly removed"
     );
     let known = held.recovered().iter().map(|group| group.log.group);
     let rest = if gone { vec![1, 3] } else { vec![1, 2, 3] };

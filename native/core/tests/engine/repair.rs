@@ -1,4 +1,5 @@
-//! A folder whose log has rotted, opened for repair: log and store fit, and it is known as damaged until it is repaired.
+//! Opening a directory with a corrupted WAL in repair mode. The log must agree with the store, and
+//! stays marked as corrupted until the repair completes.
 
 use eraft_core::engine::{Attachment, ErrorCode, Options, ReadOutcome, forget_memory, rot_memory};
 
@@ -10,7 +11,8 @@ use crate::support::snapshots::create;
 
 const ENTRIES: u64 = 40;
 
-/// Entries with commits, `flushed` of them in tables; a clean end, or none.
+/// Writes `ENTRIES` entries and flushes the first `flushed` of them. Then shuts down cleanly if
+/// `clean` is set, and crashes otherwise.
 fn lived(name: &str, flushed: u64, clean: bool) {
     let held = open(memory(name)).unwrap();
     held.set_member_known().unwrap();
@@ -42,7 +44,7 @@ fn repairing(name: &str) -> Options {
     }
 }
 
-/// A value from wherever it is.
+/// Reads a value from memory or from disk.
 fn value(held: &Attachment, key: u64) -> Option<Vec<u8>> {
     let key = format!("key-{key:04}");
     let mut room = vec![0; 4096];
@@ -62,7 +64,8 @@ fn value(held: &Attachment, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// The only group's recovery; checked for what holds of any replica.
+/// Returns the recovered state of the only group, after checking the invariants between its log and
+/// its store.
 fn found(held: &Attachment) -> eraft_core::engine::GroupRecovery {
     let [group] = held.recovered() else {
         panic!("{:?}", held.recovered())
@@ -79,7 +82,7 @@ fn found(held: &Attachment) -> eraft_core::engine::GroupRecovery {
     let term = run.map_or(log.compacted_term, |(_, term)| *term);
     assert_eq!(
         term, group.applied.term,
-        "the log has the entry that was applied last: {group:?}"
+        "the log agrees with the last applied entry: {group:?}"
     );
     if log.last_index == group.applied.index && log.last_index > 0 {
         let facts = (log.last_time, log.next_revision);
@@ -132,7 +135,7 @@ fn rot_anywhere_is_repaired_without_losing_what_is_applied() {
                 "{what}"
             );
         }
-        // The power fails; what was said stays said, and the log is the same.
+        // After a power loss, the corruption is still reported and the log is unchanged.
         held.engine().crash(seed).unwrap();
         let held = open(memory(&name)).unwrap();
         let again = found(&held);
@@ -140,7 +143,7 @@ fn rot_anywhere_is_repaired_without_losing_what_is_applied() {
         assert_eq!(again.log.last_index, first.log.last_index, "{what}");
         assert_eq!(again.log.hard_state, first.log.hard_state, "{what}");
 
-        // A leader gives it back, from where its log ends.
+        // A leader sends the entries again, starting at the end of the local log.
         let mut log = Log {
             index: again.log.last_index,
             next_revision: again.log.next_revision.max(1),
@@ -173,7 +176,8 @@ fn rot_anywhere_is_repaired_without_losing_what_is_applied() {
     assert!(ahead > 20, "{ahead}");
 }
 
-/// Also a leader that commits nothing before a follower has its snapshot can make one.
+/// The replica must be able to create a snapshot without applying a new entry first: as leader, it
+/// may be unable to commit until a follower has that snapshot.
 #[test]
 fn a_log_of_which_nothing_is_left_knows_the_entry_that_was_applied_last() {
     let mut nothing_left = 0;
@@ -203,7 +207,8 @@ fn a_log_of_which_nothing_is_left_knows_the_entry_that_was_applied_last() {
     assert!(nothing_left > 20, "{nothing_left}");
 }
 
-/// Entries 8 to 10 of term 1 are replaced before they are committed; those in their place are applied, and in tables.
+/// Entries 8 to 10 of term 1 are replaced before they commit. Their replacements are applied and
+/// flushed up to index 9.
 #[test]
 fn what_was_replaced_does_not_come_back_under_what_is_applied() {
     let mut anew = 0;
@@ -261,7 +266,6 @@ fn a_repair_with_threads_waits_for_its_log() {
     assert_eq!(found(&open(memory(&name)).unwrap()).log.damage, None);
 }
 
-/// A sound folder is opened as ever, whoever asks for a repair.
 #[test]
 fn nothing_is_repaired_that_is_not_damaged() {
     let name = disk_name("repair-sound");
@@ -270,5 +274,5 @@ fn nothing_is_repaired_that_is_not_damaged() {
     let group = found(&held);
     assert_eq!((group.log.last_index, &group.log.damage), (ENTRIES, &None));
     assert!(!group.store_ahead);
-    held.set_repaired(GROUP).expect("nothing to do");
+    held.set_repaired(GROUP).expect("set_repaired does nothing on an intact log");
 }

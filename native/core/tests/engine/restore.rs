@@ -1,4 +1,5 @@
-//! A backup becomes a new cluster's folder, and what is in files is told without changing them.
+//! Restoring a backup into the data directory of a new cluster, and inspecting files without
+//! changing them.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -32,7 +33,7 @@ fn filled(held: &Attachment) -> Log {
     log
 }
 
-/// The parts of a snapshot, one behind the other.
+/// Returns a backup: the concatenated parts of a snapshot.
 fn backup() -> Vec<u8> {
     let name = disk_name("backup");
     let held = open(memory(&name)).unwrap();
@@ -44,7 +45,7 @@ fn backup() -> Vec<u8> {
     found
 }
 
-/// Every row of a snapshot: keys, sessions and what they have stored.
+/// Returns every row of a snapshot: keys, sessions and their stored results.
 fn rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let name = disk_name("rows");
     let file = put_file(&name, bytes);
@@ -73,7 +74,7 @@ fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
     let fs = memory_files(name).unwrap();
     fs.create_dir(Path::new("/backup")).unwrap();
     let path = PathBuf::from("/backup/file");
-    let _ = fs.remove(&path); // there may be none
+    let _ = fs.remove(&path); // The file may not exist.
     let file = fs.open(&path, Open::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
     file.sync().unwrap();
@@ -96,7 +97,7 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
     assert_eq!((identity.replica, identity.blank), (3, true));
     assert_ne!(
         identity.founders, [8; 16],
-        "who begins blank under this id belongs to another cluster"
+        "the bootstrap id differs from that of an empty cluster with the same options"
     );
     let again = create(&held);
     assert_eq!(rows(&parts(&held, &again).concat()), rows(&bytes));
@@ -121,7 +122,7 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
     assert_eq!(
         (group.log.next_revision, group.applied.revision),
         ((1 << 32) + 11, (1 << 32) + 10),
-        "no revision comes again, nor one that the old cluster has used since"
+        "revisions skip those that the old cluster may have used since the backup"
     );
     let mut log = Log {
         index: 10,
@@ -134,7 +135,7 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
     held.apply(GROUP, 11, false).unwrap();
     settle(&held);
     assert_eq!(value(&held, 1), Some(b"value-77".to_vec()));
-    // It can be backed up in turn, under its own cluster.
+    // The restored cluster can create snapshots of its own.
     assert_eq!(create(&held).index, 11);
     close(held);
     let stranger = Options {
@@ -142,7 +143,7 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
         ..restored(&name)
     };
     let Err(refusal) = open(stranger) else {
-        panic!("another cluster's folder was opened");
+        panic!("the directory of another cluster was opened");
     };
     assert_error(&refusal, ErrorCode::DataMismatch, Cause::WrongCluster);
 }
@@ -164,7 +165,7 @@ fn a_damaged_file_a_folder_in_use_and_a_missing_cluster_change_nothing() {
         );
         assert!(
             fs.list(Path::new("/data")).is_err(),
-            "the folder was not even made"
+            "the data directory was not created"
         );
     }
     let file = put_file(&name, &bytes);
@@ -190,7 +191,8 @@ fn a_damaged_file_a_folder_in_use_and_a_missing_cluster_change_nothing() {
     assert_eq!(open(restored(&name)).unwrap().applied(GROUP).unwrap(), 0);
 }
 
-/// The operations that restoring takes, by their numbers, and the state that it leaves.
+/// Restores without faults. Returns the numbers of the disk operations that this took, and the
+/// resulting digest.
 fn undisturbed(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
     let name = disk_name("count");
     let file = put_file(&name, bytes);
@@ -204,7 +206,7 @@ fn undisturbed(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
     (start + 1..=end, state)
 }
 
-/// After a full disk nobody has to clean up by hand.
+/// A restore that hit a full disk needs no manual cleanup.
 #[test]
 fn a_restore_that_failed_is_repeated_as_it_was() {
     let bytes = backup();
@@ -219,7 +221,8 @@ fn a_restore_that_failed_is_repeated_as_it_was() {
         if let Err(error) = restore() {
             failed += 1;
             let again = restore();
-            // Unless all was done but to make the removal of the mark durable, or to open the folder.
+            // The retry may fail only if the first attempt had restored everything, and failed
+            // while it synced the removal of the marker file or opened the directory.
             let complete = disk.id(Path::new("/data/restoring")).is_err();
             assert!(
                 again.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
@@ -279,7 +282,7 @@ fn power_fails_at_every_operation_of_restoring() {
     );
 }
 
-/// Every file below, with its bytes.
+/// Returns the contents of every file under `dir`.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(dir).unwrap() {

@@ -1,4 +1,5 @@
-//! Snapshots are made beside the work: each is the state of one moment, whole, and the newest one is offered.
+//! Snapshots are created in the background. Each holds the complete state at one log index, and the
+//! engine offers the newest one.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::support::snapshots::*;
 
 const FOLDER: &str = "/data/snapshots";
 
-/// Segments that hold large values.
+/// Returns options with segments that are big enough for large values.
 fn roomy(name: &str) -> Options {
     Options {
         segment_bytes: MIB as u64,
@@ -21,7 +22,7 @@ fn roomy(name: &str) -> Options {
     }
 }
 
-/// Writes entry n, with `bytes` that do not shrink; durable and applied.
+/// Submits and applies the next entry, with an incompressible value of `bytes` bytes.
 fn write(held: &Attachment, log: &mut Log, bytes: usize) {
     let n = log.index + 1;
     let mut state = n;
@@ -47,7 +48,7 @@ fn files(name: &str) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// The only snapshot on the disk, verified: its header, and all its rows one behind the other.
+/// Verifies the single snapshot on the disk, and returns its header and its concatenated rows.
 fn only(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
     let names = fs.list(Path::new(FOLDER)).unwrap();
     assert_eq!(names.len(), 1, "{names:?}");
@@ -83,7 +84,7 @@ fn it_says_of_what_it_is() {
         ([7; 16], GROUP, 6)
     );
     assert_eq!(parts(&held, &info).concat().len() as u64, info.bytes);
-    // The present is in it already.
+    // The snapshot is up to date, so no new one is created.
     assert_eq!(create(&held), info);
 }
 
@@ -101,8 +102,8 @@ fn what_is_applied_meanwhile_is_not_in_it() {
     let mut between = 0;
     while held.poll().answers_bytes == 0 {
         between += 1;
-        assert!(between < 500, "never made");
-        // Into the same keys, while it is being made.
+        assert!(between < 500, "the snapshot never completed");
+        // Changes keys of the snapshot while it is being created.
         let change = Batch::new().put(b"large-007", b"new").delete(b"large-039");
         submit(&held, &mut log, &[change]).unwrap();
         for _ in 0..3 {
@@ -110,7 +111,7 @@ fn what_is_applied_meanwhile_is_not_in_it() {
         }
         held.apply(GROUP, held.poll().durable, false).unwrap();
     }
-    assert!(between >= 3, "{between} changes are no test");
+    assert!(between >= 3, "only {between} writes overlapped the creation");
     settle(&held);
     assert!(held.applied(GROUP).unwrap() > 60);
     assert!(good(&held, 5).is_empty());
@@ -125,7 +126,7 @@ fn what_is_applied_meanwhile_is_not_in_it() {
         },
         header
     );
-    assert!(rows == other_rows, "the same records make the same rows");
+    assert!(rows == other_rows, "the same records produce the same rows");
 }
 
 #[test]
@@ -136,14 +137,14 @@ fn time_and_term_are_those_of_the_last_applied_record() {
     write(&held, &mut log, 10);
     log.term = 5;
     write(&held, &mut log, 10);
-    // Behind it in the log, and not applied.
+    // This entry is in the log, but is not applied.
     log.term = 6;
     submit(&held, &mut log, &[put(8, 8)]).unwrap();
     settle(&held);
     let info = create(&held);
     assert_eq!((info.index, info.term), (2, 5));
     close(held);
-    // Nothing is evaluated after the opening.
+    // No entry is executed after the restart, so the term and time come from persisted state.
     memory_files(&name)
         .unwrap()
         .remove(&Path::new(FOLDER).join(snapshot_name((GROUP, 2, 5))))
@@ -192,7 +193,7 @@ fn refusals_leave_nothing_behind() {
     assert_eq!(
         refused(&held, 1),
         ErrorCode::BadRequest,
-        "nothing is applied"
+        "nothing has been applied"
     );
     let mut log = Log::default();
     for _ in 0..20 {
@@ -202,7 +203,7 @@ fn refusals_leave_nothing_behind() {
     held.step().unwrap();
     held.create_snapshot(GROUP, 3).unwrap();
     held.step().unwrap();
-    let (tag, status, _) = take_answers(&held).pop().expect("refused at once");
+    let (tag, status, _) = take_answers(&held).pop().expect("an immediate rejection");
     assert_eq!((tag, status), (3, u32::from(ErrorCode::Overloaded.wire())));
     settle(&held);
     assert!(good(&held, 2).is_empty());
@@ -216,7 +217,7 @@ fn refusals_leave_nothing_behind() {
     assert_eq!(
         files(&name),
         [snapshot_name((GROUP, 20, 1))],
-        "the older one stays, nothing else"
+        "only the older snapshot remains"
     );
     for operation in 1..12 {
         held.create_snapshot(GROUP, 5).unwrap();
@@ -225,7 +226,7 @@ fn refusals_leave_nothing_behind() {
         let (_, status, _) = take_answers(&held).pop().unwrap();
         assert!(
             held.failure().is_none(),
-            "a snapshot that cannot be made ends nothing"
+            "a failed snapshot creation must not fail the engine"
         );
         if status == 0 {
             assert!(operation > 5, "{operation}");
@@ -283,7 +284,7 @@ fn one_that_the_log_no_longer_follows_goes_when_nobody_holds_it() {
     held.hold_snapshot(&info.id).unwrap();
     let cut = |log: &mut Log| {
         for _ in 0..40 {
-            write(&held, log, 100_000); // segments of 1 MiB
+            write(&held, log, 100_000); // Fills several 1 MiB segments.
         }
         held.flush().unwrap();
         settle(&held);
@@ -303,7 +304,7 @@ fn one_that_the_log_no_longer_follows_goes_when_nobody_holds_it() {
     assert_eq!(
         held.latest_snapshot(GROUP).unwrap(),
         Some(next),
-        "of the present: the log follows it"
+        "a snapshot that the log continues is kept"
     );
 }
 
@@ -326,7 +327,7 @@ fn a_damaged_one_is_found_when_it_is_read_and_not_offered_again() {
     let message = String::from_utf8(message).unwrap();
     assert!(message.contains(path.to_str().unwrap()), "{message}");
     assert_eq!(held.latest_snapshot(GROUP).unwrap(), None);
-    assert_ne!(create(&held).id, info.id, "another one can be made");
+    assert_ne!(create(&held).id, info.id, "a new snapshot can be created");
 }
 
 #[test]

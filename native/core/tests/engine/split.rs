@@ -1,4 +1,5 @@
-//! Splits in an engine: births are told, logs begin, and a power failure anywhere loses no group.
+//! Splits in the engine: children are reported, their logs are initialized, and no group is lost in
+//! a power failure.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::stories::{LASTS, Story, small};
 
-/// Of a replica of group 2 that had no state yet.
+/// A vote that a replica of group 2 cast before it had any state.
 const VOTE: HardState = HardState {
     term: 9,
     vote: 5 << 32 | 1,
@@ -58,7 +59,7 @@ fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
     assert_eq!(
         (state.term, state.vote),
         (VOTE.term, VOTE.vote),
-        "a vote is kept"
+        "the earlier vote is kept"
     );
     let (scope, _) = held.place(2).unwrap().unwrap();
     assert_eq!((&scope.start[..], &scope.end[..]), (&b"h"[..], &b""[..]));
@@ -68,7 +69,7 @@ fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
     assert_eq!(
         held.durable(3).unwrap().hard_state.term,
         1,
-        "no log is ahead of its own term"
+        "the hard state's term is at least the term of the log"
     );
     assert_eq!(told.into_values().collect::<Vec<_>>(), LASTS);
     close(held);
@@ -99,7 +100,7 @@ fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
     );
 }
 
-/// Opens what a crash has left, and lives on to the end.
+/// Reopens the engine after a crash, checks what was recovered, and runs the scenario to its end.
 fn check(name: &str, story: &mut Story, told: &BTreeMap<u32, u64>, what: &str) {
     let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
     let mut voted = false;
@@ -114,13 +115,13 @@ fn check(name: &str, story: &mut Story, told: &BTreeMap<u32, u64>, what: &str) {
             story.check(&held, log.group).unwrap();
         }
     }
-    assert!(voted, "{what}: a vote is lost");
+    assert!(voted, "{what}: a vote was lost");
     for group in told.keys() {
         let is_here = held
             .recovered()
             .iter()
             .any(|known| known.log.group == *group);
-        assert!(is_here, "{what}: group {group} is lost");
+        assert!(is_here, "{what}: group {group} was lost");
     }
     story
         .live(&held, &mut BTreeMap::new())
@@ -235,7 +236,7 @@ fn second(name: &str) -> Options {
     }
 }
 
-/// The apply thread does it as well as a step.
+/// Uses the apply thread; the other tests step the engine manually.
 #[test]
 fn a_split_is_written_as_soon_as_it_is_evaluated() {
     let name = disk_name("soon");

@@ -1,4 +1,5 @@
-//! A backup is read along: a whole snapshot of the moment in which it was asked for, whatever is being made beside it.
+//! A backup stream yields a complete snapshot of the state at the time it was opened, independently
+//! of any snapshot file being created.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -40,7 +41,7 @@ fn rest(held: &Attachment, stream: u32) -> Vec<u8> {
     }
 }
 
-/// The index of a whole snapshot.
+/// Verifies the snapshot in `bytes`, and returns its log index.
 fn index_of(bytes: &[u8]) -> u64 {
     let fs = MemoryFileSystem::new();
     fs.create_dir(Path::new("/s")).unwrap();
@@ -57,7 +58,8 @@ fn a_stream_holds_what_was_applied_when_it_was_asked_for() {
     let mut log = Log::default();
     fill(&held, &mut log, 1, 20, 50_000);
     held.create_snapshot(GROUP, 5).unwrap();
-    assert!(held.step().unwrap() && held.poll().answers_bytes == 0); // it is being made, of entry 20
+    // A snapshot at index 20 is now in progress.
+    assert!(held.step().unwrap() && held.poll().answers_bytes == 0);
     fill(&held, &mut log, 21, 1, 10);
     let early = open_stream(&held);
     let mut bytes = read_stream(&held, early);
@@ -66,7 +68,7 @@ fn a_stream_holds_what_was_applied_when_it_was_asked_for() {
     bytes.extend(rest(&held, early));
     assert_eq!(index_of(&bytes), 21);
     assert_eq!(index_of(&rest(&held, late)), 41);
-    // Nothing of them is on the disk: one snapshot was made, of entry 20.
+    // Streams write no files. The only file is the snapshot at index 20.
     let files = memory_files(&name).unwrap();
     let names = files.list(Path::new("/data/snapshots")).unwrap();
     assert_eq!(names, ["00000001-0000000000000014-0000000000000001.snap"]);
@@ -76,7 +78,7 @@ fn a_stream_holds_what_was_applied_when_it_was_asked_for() {
 fn streams_are_few_and_end() {
     let held = open(roomy(&disk_name("streams"))).unwrap();
     held.open_stream(GROUP, 0, 50).unwrap();
-    assert_eq!(refused(&held, 50), ErrorCode::BadRequest); // nothing is applied
+    assert_eq!(refused(&held, 50), ErrorCode::BadRequest); // Nothing has been applied.
     fill(&held, &mut Log::default(), 1, 3, 10);
     let streams: Vec<u32> = (0..8).map(|_| open_stream(&held)).collect();
     held.open_stream(GROUP, 0, 50).unwrap();
@@ -85,7 +87,7 @@ fn streams_are_few_and_end() {
     open_stream(&held);
     held.read_stream(streams[3], 51).unwrap();
     assert_eq!(refused(&held, 51), ErrorCode::SnapshotLost);
-    // A thread that has ended reads none of its own.
+    // Dropping a handle closes its streams.
     let other = Attachment::new(held.engine().clone(), None).unwrap();
     held.close_stream(streams[0]).unwrap();
     let lost = open_stream(&other);
@@ -93,10 +95,10 @@ fn streams_are_few_and_end() {
     assert_eq!(refused(&held, 50), ErrorCode::Overloaded);
     drop(other);
     assert_ne!(open_stream(&held), lost);
-    held.engine().close(false); // open streams do not hold it up
+    held.engine().close(false); // Open streams do not block the shutdown.
 }
 
-/// A follower may wait for the snapshot, and a backup may take hours.
+/// A follower may be waiting for the snapshot, and a backup can take hours.
 #[test]
 fn whoever_reads_backups_does_not_hold_up_a_snapshot() {
     let name = disk_name("fair");
@@ -105,7 +107,7 @@ fn whoever_reads_backups_does_not_hold_up_a_snapshot() {
     let stream = open_stream(&held);
     held.create_snapshot(GROUP, 5).unwrap();
     for tag in 100..130 {
-        held.read_stream(stream, tag).unwrap(); // there is always another request
+        held.read_stream(stream, tag).unwrap(); // Keeps a stream request pending at every step.
         held.step().unwrap();
     }
     assert!(held.latest_snapshot(GROUP).unwrap().is_some());

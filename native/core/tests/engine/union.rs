@@ -1,4 +1,4 @@
-//! A store with several shards becomes one with a single shard: out of a backup, and out of what is left of a cluster.
+//! Merging several shards into one, when a backup is restored and in unsafe recovery.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -26,7 +26,7 @@ fn write(held: &Attachment, log: &mut Log, batches: &[Batch]) {
     settle(held);
 }
 
-/// The next record of `log` gives the keys from `key` on to another group, whose log this returns.
+/// Submits a split that moves the keys from `key` upwards to `group`. Returns the child's log.
 fn split(held: &Attachment, log: &mut Log, group: u32, key: &str) -> Log {
     let payload = Split {
         group,
@@ -44,7 +44,7 @@ fn apply(held: &Attachment, log: &Log) {
     settle(held);
 }
 
-/// What a folder with one group has: the values by their keys, and how many other rows.
+/// Returns the keys and values of an engine with one group, and the number of its other rows.
 fn content(held: &Attachment, fs: &dyn FileSystem, dir: &Path) -> (BTreeMap<String, String>, u32) {
     assert_eq!(held.recovered().len(), 1);
     let info = create(held);
@@ -70,7 +70,7 @@ fn values(of: &[(&str, &str)]) -> BTreeMap<String, String> {
     owned.collect()
 }
 
-/// The snapshots of three shards. Two of them have a session of the same number.
+/// Returns the snapshots of three shards. Two of them have a session with the same id.
 fn backup() -> Vec<Vec<u8>> {
     let held = open(memory(&disk_name("shards"))).unwrap();
     let mut first = Log::default();
@@ -119,14 +119,14 @@ fn a_backup_of_several_shards_makes_a_store_with_one() {
     assert_eq!(
         (found, sessions),
         (values(&all), 1),
-        "the session of group 1 stays, which goes on"
+        "only the session of group 1 is kept"
     );
     let group = &held.recovered()[0];
     assert_eq!((group.log.group, group.log.last_index), (GROUP, 5));
     assert_eq!(
         group.log.next_revision,
         (1 << 32) + 8,
-        "behind the highest of all"
+        "revisions continue after the highest one of any shard"
     );
 }
 
@@ -175,7 +175,7 @@ fn an_incomplete_backup_is_refused_and_says_what_it_lacks() {
     }
 }
 
-/// What a recovery makes of the folder.
+/// Runs unsafe recovery on the directory, and returns the resulting keys and values.
 fn recovered(held: Attachment, dir: &Path) -> BTreeMap<String, String> {
     let other = Options {
         entropy: [9; 32],
@@ -216,7 +216,7 @@ fn all_shards_of_a_survivor_are_recovered_with_what_their_logs_hold() {
             );
             all[3] = ("o", "5");
         }
-        // Each batch is judged by itself: that of a key which has left is refused.
+        // Each batch is checked on its own: only the one whose key moved to the child is rejected.
         assert_eq!(recovered(held, &dir), values(&all), "{applies}");
     }
 }

@@ -1,5 +1,6 @@
-//! The power fails at every file operation, and between any two steps, of making, receiving and installing a snapshot: what
-//! is opened then is the old state or the new one, entirely.
+//! Injects a fault at every file operation, and a crash between any two steps, of receiving and
+//! installing a snapshot. The reopened engine must have either the whole old state or the whole new
+//! state.
 
 use eraft_core::engine::{
     Attachment, EngineError, Options, SnapshotInfo, crash_memory, forget_memory, memory_files,
@@ -10,14 +11,14 @@ use crate::support::batches::{Batch, GROUP, Log};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
-/// What was sent, and what the sender's state is.
+/// A snapshot, and the digest of the sender's state.
 struct Sent {
     info: SnapshotInfo,
     parts: Vec<Vec<u8>>,
     digest: (u64, String),
 }
 
-/// A snapshot of `entries` entries of term 3.
+/// Returns a snapshot in term 3 with a session and `entries` data entries.
 fn sent(entries: u64, bytes: usize) -> Sent {
     let name = disk_name("sender");
     let held = open(Options {
@@ -48,7 +49,7 @@ fn sent(entries: u64, bytes: usize) -> Sent {
     sent
 }
 
-/// Small memtables, so that RocksDB flushes by itself in the middle of things.
+/// Returns options with small memtables, so that RocksDB flushes on its own during a test.
 fn small(name: &str) -> Options {
     Options {
         replica: 2,
@@ -60,7 +61,8 @@ fn small(name: &str) -> Options {
     }
 }
 
-/// A receiver with five entries of its own, of which two are flushed, and a session.
+/// Returns a receiver and its digest. It has a session and five entries of its own, two of them
+/// flushed.
 fn receiver(name: &str) -> Result<(Attachment, (u64, String)), EngineError> {
     let held = open(small(name))?;
     held.set_member_known()?;
@@ -101,7 +103,8 @@ fn install_it(held: &Attachment, sent: &Sent) -> Result<(), EngineError> {
     try_answer(held, 3).map(drop)
 }
 
-/// Opens what the crash has left: the old state or the new one. Then receives and installs what is still missing.
+/// Reopens the engine after a crash and checks that it has the old or the new state. If it has the
+/// old one, repeats the installation.
 fn check(name: &str, sent: &Sent, before: &(u64, String), told: bool, what: &str) {
     let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
     let log = held
@@ -112,7 +115,7 @@ fn check(name: &str, sent: &Sent, before: &(u64, String), told: bool, what: &str
     let new = held.applied(GROUP).unwrap() >= sent.info.index;
     assert!(
         new || !told,
-        "{what}: an installation that was told of is undone"
+        "{what}: an acknowledged installation was undone"
     );
     if new {
         assert_eq!(digest(&held), sent.digest, "{what}");
@@ -135,7 +138,7 @@ fn check(name: &str, sent: &Sent, before: &(u64, String), told: bool, what: &str
         install_it(&held, sent).unwrap_or_else(|e| panic!("{what}: {e}"));
         assert_eq!(digest(&held), sent.digest, "{what}");
     }
-    // And it lives on.
+    // The recovered engine accepts new writes.
     let mut log = Log {
         index: sent.info.index,
         term: 3,
@@ -152,7 +155,7 @@ fn check(name: &str, sent: &Sent, before: &(u64, String), told: bool, what: &str
     assert_eq!(again.applied(GROUP).unwrap(), log.index, "{what}");
 }
 
-/// How many operations the setup takes, and all of it.
+/// Returns the number of disk operations after the setup, and after the whole installation.
 fn count(sent: &Sent) -> (u64, u64) {
     let name = disk_name("count");
     let (held, _) = receiver(&name).unwrap();
@@ -173,7 +176,7 @@ fn fail_everywhere(sent: &Sent, fault: Fault) {
         let (held, before) = receiver(&name).unwrap();
         memory_files(&name).unwrap().fail_at(operation, fault);
         let told = receive(&held, sent).and_then(|()| install_it(&held, sent));
-        // The process ends with the power, so nothing is flushed that was not.
+        // The process dies too, so unflushed state is lost.
         held.engine().crash(operation).unwrap();
         check(
             &name,
@@ -221,7 +224,7 @@ fn a_crash_between_any_two_steps() {
         if steps % 2 == 0 {
             held.engine().crash(steps).unwrap();
         } else {
-            held.engine().close(true); // flushes what is there of it
+            held.engine().close(true); // Flushes the partly installed state.
         }
         check(&name, &sent, &before, told, &format!("after {steps} steps"));
         forget_memory(&name);
@@ -239,7 +242,7 @@ fn a_new_state_waits_until_the_log_is_durable() {
     let name = disk_name("waits");
     let (held, before) = receiver(&name).unwrap();
     receive(&held, &sent).unwrap();
-    // The log cannot go on, for want of space; what is small still finds some.
+    // The disk is too full for the WAL to grow, but small writes still fit.
     let fs = memory_files(&name).unwrap();
     fs.set_capacity(Some(fs.used() + 2000));
     let mut log = Log {
@@ -250,11 +253,12 @@ fn a_new_state_waits_until_the_log_is_durable() {
     };
     let mut waiting = 0;
     while waiting < 3 {
-        let filler = Batch::new().put(b"filler", &[1; 700]); // two take more than is kept for records that move
+        // Two of these exceed the space that is reserved for rewrites.
+        let filler = Batch::new().put(b"filler", &[1; 700]);
         let (ticket, index) = submit(&held, &mut log, &[filler]).unwrap();
         settle(&held);
         waiting += usize::from(held.poll().durable < ticket);
-        assert!(index < 60, "never full");
+        assert!(index < 60, "the disk never became full");
     }
     held.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
         .unwrap();
@@ -263,7 +267,7 @@ fn a_new_state_waits_until_the_log_is_durable() {
     assert_eq!(take_answers(&held), []);
     held.engine().crash(7).unwrap();
     memory_files(&name).unwrap().set_capacity(None);
-    let what = "a log that waits for space";
+    let what = "the WAL is waiting for space";
     assert_eq!(digest(&open(small(&name)).unwrap()), sent.digest, "{what}");
     check(&name, &sent, &before, true, what);
 }
@@ -294,7 +298,8 @@ fn a_crash_while_an_opening_goes_on_with_an_installation() {
         fs.fail_at(fs.operations() + operation, Fault::PowerLoss);
         let opened = open(small(&name));
         if let Ok(held) = opened {
-            let _ = held.engine().crash(operation); // the lost operation was one of the last
+            // The power failed during one of the last operations.
+            let _ = held.engine().crash(operation);
         } else {
             crash_memory(&name, operation).unwrap();
         }
@@ -302,7 +307,7 @@ fn a_crash_while_an_opening_goes_on_with_an_installation() {
         assert_eq!(
             digest(&held),
             sent.digest,
-            "operation {operation}: an installation in force is completed"
+            "operation {operation}: an activated installation is completed at startup"
         );
         drop(held);
         check(

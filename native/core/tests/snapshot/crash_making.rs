@@ -1,4 +1,5 @@
-//! The power fails at every file operation of making a snapshot: the one before stays, or the new one is there, whole.
+//! Cuts the power at every file operation of creating a snapshot. Either the previous snapshot or
+//! the complete new one must remain.
 
 use std::path::Path;
 
@@ -40,14 +41,14 @@ fn power_fails_at_every_operation_of_making() {
         let latest = held
             .latest_snapshot(GROUP)
             .unwrap()
-            .expect("the first one at least");
+            .expect("at least the first snapshot");
         assert!(
             latest == first || latest.index == 9,
             "operation {operation}: {latest:?}"
         );
         assert!(
             !told || latest.index == 9,
-            "operation {operation}: one that was told of is gone"
+            "operation {operation}: an acknowledged snapshot was lost"
         );
         let fs = memory_files(&name).unwrap();
         let names = fs.list(Path::new("/data/snapshots")).unwrap();

@@ -1,4 +1,4 @@
-//! The bytes of a snapshot: as docs/snapshot-format.md says, and nothing else is believed.
+//! Snapshot files match docs/snapshot-format.md, and any other bytes are rejected.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -33,11 +33,11 @@ fn header(id: u8) -> Header {
     }
 }
 
-/// Rows of a store: `key-…` to `value-…`, with `filler` bytes more.
+/// Returns row `i` in the store's format, with `filler` extra value bytes.
 fn row(at: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
     let key = [&[3, 0, 0][..], format!("key-{at:04}").as_bytes()].concat();
     let mut value = vec![1, at as u8, 0, 0, 0, 0, 0, 0, 0];
-    // Not to be compressed away.
+    // Pseudo-random bytes do not compress.
     let mut state = at + 1;
     value.extend((0..filler).map(|_| {
         state = state
@@ -68,7 +68,7 @@ fn write(
 }
 
 fn put(fs: &MemoryFileSystem, bytes: &[u8]) {
-    let _ = fs.remove(Path::new(FILE)); // there may be none
+    let _ = fs.remove(Path::new(FILE)); // The file may not exist.
     let file = fs.open(Path::new(FILE), Open::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
 }
@@ -105,7 +105,7 @@ fn what_was_written_is_read() {
     assert_eq!(
         whole,
         sys::read_file(&fs, Path::new(FILE)).unwrap(),
-        "the parts are the file"
+        "the concatenated parts equal the file"
     );
     assert!(matches!(
         reader.read_part(5, &mut whole),
@@ -164,7 +164,8 @@ fn the_bytes_are_those_of_the_document() {
         raw.extend([1, at, 0, 0, 0, 0, 0, 0, 0]);
     }
     assert_eq!(raw.len(), 56);
-    // LZ4 finds the second row in the first: what it makes of it is its own affair, and comes back.
+    // The compressed bytes depend on LZ4, so they are taken from the file and checked only by
+    // reading them back.
     let stored = u32::from_le_bytes(written[head.len() + 20..][..4].try_into().unwrap()) as usize;
     let chunk_end = head.len() + 32 + stored.next_multiple_of(8);
     let mut chunk = [b"eCHK".to_vec(), u32s(&[0, 1, 2, 56, stored as u32, 0])].concat();
@@ -209,11 +210,11 @@ fn every_cut_and_every_addition_is_found() {
     let good = write(&fs, &header(1), 0..9, 3, 10);
     for length in 0..good.len() {
         put(&fs, &good[..length]);
-        is_damaged(check(&fs), &format!("cut at {length}"));
+        is_damaged(check(&fs), &format!("truncated to {length} bytes"));
     }
     for more in [&[0; 8][..], &good[..], b"x"] {
         put(&fs, &[&good[..], more].concat());
-        is_damaged(check(&fs), "something follows");
+        is_damaged(check(&fs), "trailing bytes");
     }
 }
 
@@ -280,7 +281,8 @@ fn a_newer_version_is_no_damage() {
 fn no_length_is_believed_beyond_its_bound() {
     let fs = disk();
     let good = write(&fs, &header(1), 0..3, 3, 10);
-    // Header length, conf length, raw and stored length of the chunk: as large as they can be written, checksums right.
+    // Sets each length field (header, configuration, raw chunk, stored chunk) to a huge value, and
+    // recomputes the header checksum.
     for at in [12, 120, 144 + 16, 144 + 20] {
         let mut bad = good.clone();
         bad[at..at + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());
@@ -302,8 +304,8 @@ fn rows_have_to_ascend_and_to_please() {
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
-    is_damaged(check(&fs), "a key comes twice");
+    is_damaged(check(&fs), "a duplicate key");
     write(&fs, &header(1), 0..3, 3, 10);
     let refused = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
-    is_damaged(refused, "a row that no store can hold");
+    is_damaged(refused, "a row that the callback rejects");
 }

@@ -1,4 +1,5 @@
-//! A snapshot comes in part by part: verified before it is written, resumed where it broke, complete or not there.
+//! Receiving a snapshot. Each part is verified before it is written, an interrupted transfer
+//! resumes, and the file gets its final name only when it is complete.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ fn disk() -> MemoryFileSystem {
     fs
 }
 
-/// The parts of a snapshot, and what is announced of it.
+/// Returns the parts of a snapshot and its announcement.
 fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Received) {
     let fs = disk();
     let header = Header {
@@ -53,7 +54,7 @@ fn begin(fs: &MemoryFileSystem, announced: Received) -> Result<Receiver, Snapsho
     })
 }
 
-/// Sends what is wanted, up to part `until`.
+/// Sends the parts that the receiver expects next, up to but excluding part `until`.
 fn send(
     fs: &MemoryFileSystem,
     receiver: &mut Receiver,
@@ -169,7 +170,7 @@ fn announcements_that_cannot_be_are_refused() {
             Err(SnapshotError::Refused { .. })
         ));
     }
-    // Fewer or more parts or bytes than there are: found out at the latest with the last one.
+    // An announcement that does not match the parts is detected at the last part, or earlier.
     for lie in [
         Received {
             parts: good.parts - 1,
@@ -233,7 +234,8 @@ fn what_is_kept_of_another_snapshot_goes() {
     );
 }
 
-/// Receives all of it, in two lives; begins again where an operation fails.
+/// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
+/// the transfer.
 fn script(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
     let (parts, announced) = sample(1, 4);
     for until in [3, announced.parts] {
@@ -254,7 +256,7 @@ fn power_fails_at_every_operation_and_the_rest_is_sent_again() {
         for seed in 0..6 {
             let fs = disk();
             fs.fail_at(operation, Fault::PowerLoss);
-            let _ = script(&fs); // ends early, unless the lost operation was the last
+            let _ = script(&fs); // Fails, unless the power was lost at the last operation.
             let fs = fs.crash(operation * 100 + seed);
             let names = fs.list(Path::new("/s")).unwrap();
             if names.contains(&"b.snap".to_owned()) {
@@ -262,7 +264,7 @@ fn power_fails_at_every_operation_and_the_rest_is_sent_again() {
                     .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
             }
             script(&fs).unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
-            // And what is there then stays.
+            // The completed file survives another crash.
             let fs = fs.crash(seed);
             verify(&fs, Path::new(FILE), &mut |_| true)
                 .unwrap_or_else(|e| panic!("{operation}, {seed}: {e}"));
@@ -278,11 +280,12 @@ fn a_sync_that_failed_is_not_believed_later() {
         for chance in 0..8 {
             let fs = disk();
             for _ in 0..chance {
-                fs.list(Path::new("/s")).unwrap(); // what a failed sync loses depends on when it comes
+                // Varies the operation number, which decides what a failed sync loses.
+                fs.list(Path::new("/s")).unwrap();
             }
             fs.fail_at(operation + chance, Fault::Error);
             if script(&fs).is_ok() {
-                continue; // an operation that nothing depends on
+                continue; // The failed operation was not essential.
             }
             let what = format!("operation {operation}, chance {chance}");
             script(&fs).unwrap_or_else(|e| panic!("{what}: {e}"));
@@ -302,7 +305,7 @@ fn a_full_disk_stops_it_and_space_lets_it_go_on() {
     assert!(matches!(sent, Err(SnapshotError::Full { .. })), "{sent:?}");
     fs.set_capacity(None);
     let mut receiver = begin(&fs, announced).unwrap();
-    assert!(receiver.next() > 0, "what was there is kept");
+    assert!(receiver.next() > 0, "the parts already received are kept");
     send(&fs, &mut receiver, &parts, announced.parts).unwrap();
     verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Bursts: all or nothing, in order, bounded; and what a log record may not be.
+//! Apply batches are atomic and ordered. Also covers invalid and malformed log records.
 
 use eraft_core::record::{self, Header, KIND_BLANK, KIND_COMMANDS, KIND_CONF};
 use eraft_core::store::{ApplyMode, StoreError};
@@ -69,7 +69,8 @@ fn batches_of_a_burst_see_those_before() {
     assert_eq!(m.get(b"n"), Some((5, b"x".to_vec())));
 }
 
-/// A record that cannot be applied takes the whole burst back: data, sessions, results and indexes.
+/// A record that cannot be applied rolls back the whole apply batch: data, sessions, results and
+/// indexes.
 #[test]
 fn a_burst_is_applied_as_a_whole_or_not() {
     let mut m = Machine::new();
@@ -124,11 +125,11 @@ fn records_that_cannot_be_applied_stop_apply() {
     };
     let cases = [
         (
-            "an index too far",
+            "a skipped index",
             Header { index: 3, ..good },
             &payload[..],
         ),
-        ("an index again", Header { index: 1, ..good }, &payload),
+        ("a repeated index", Header { index: 1, ..good }, &payload),
         ("an older term", Header { term: 4, ..good }, &payload),
         ("another group", Header { group: 2, ..good }, &payload),
         ("an unknown kind", Header { kind: 9, ..good }, &payload),
@@ -156,7 +157,8 @@ fn records_that_cannot_be_applied_stop_apply() {
     );
 }
 
-/// Whoever speaks as a leader can have anything committed. Each start would meet it again, so no replica may end there.
+/// A faulty or malicious leader can commit any bytes. Every restart would replay such a record, so
+/// it must not fail a replica.
 #[test]
 fn what_no_leader_makes_is_refused_by_all_alike() {
     let mut payload = Vec::new();
@@ -170,16 +172,17 @@ fn what_no_leader_makes_is_refused_by_all_alike() {
         &[Batch::new().command(99, 0, 0, b"k", b"", 0)],
     );
     unknown.extend_from_slice(one);
-    // (first revision, count), the payload, how many batches are answered, and the last revision.
+    // Each case has a name, (first revision, count), the payload, the expected number of replies
+    // and the expected last revision.
     let cases = [
         ("sound", (2, 2), &payload[..], 2, 3),
-        ("a revision again", (1, 2), &payload, 2, 3),
-        ("a revision skipped", (7, 2), &payload, 2, 8),
-        ("revisions without end", (u64::MAX, 2), &payload, 2, 3),
+        ("a repeated revision", (1, 2), &payload, 2, 3),
+        ("a skipped revision", (7, 2), &payload, 2, 8),
+        ("an overflowing revision", (u64::MAX, 2), &payload, 2, 3),
         ("a count too high", (2, 9), &payload, 2, 10),
         ("a count too low", (2, 1), &payload, 1, 2),
-        ("no count", (2, 0), &payload, 0, 1),
-        ("a batch cut short", (2, 2), &payload[..second + 16], 1, 3),
+        ("a count of zero", (2, 0), &payload, 0, 1),
+        ("a truncated batch", (2, 2), &payload[..second + 16], 1, 3),
         ("an unknown command", (2, 3), &unknown, 1, 4),
         ("garbage", (2, 1), &[0x77; 64], 0, 2),
         ("nothing", (2, 1), &[], 0, 2),
@@ -207,7 +210,8 @@ fn what_no_leader_makes_is_refused_by_all_alike() {
                 assert_eq!(replies(&out)[0].1.len(), answered, "{name}");
             }
             assert_eq!(m.entries().len(), answered, "{name}");
-            // It goes on from there, whatever the next leader takes for the next revision.
+            // Later revisions continue from the store's revision, whatever the next record's header
+            // says.
             m.log.index = 2;
             let next = m.one(Batch::of(id, 1, 0).put(b"m", b"x"));
             assert_eq!(next.first_revision, revision + 1, "{name}");
@@ -219,7 +223,7 @@ fn what_no_leader_makes_is_refused_by_all_alike() {
     }
 }
 
-/// What is not in memory makes a burst that must not wait refuse, with nothing changed.
+/// With `no_slowdown`, an apply batch that needs uncached data returns `Busy` and changes nothing.
 #[test]
 fn a_burst_that_would_wait_for_the_disk_is_busy() {
     let mut m = Machine::new();
@@ -257,7 +261,8 @@ fn a_burst_that_would_wait_for_the_disk_is_busy() {
     );
 }
 
-/// The order of RocksDB's batch does not show: the last write of each key counts, whatever the keys look like.
+/// Reordering inside the RocksDB write batch must not be visible, also for keys with a common
+/// prefix.
 #[test]
 fn the_last_write_of_a_key_counts() {
     let mut m = Machine::new();
@@ -336,6 +341,6 @@ fn one_log_gives_one_state_however_it_is_cut_into_bursts() {
     };
     let one = state(1);
     for burst in [2, 7, 60] {
-        assert!(state(burst) == one, "bursts of {burst}");
+        assert!(state(burst) == one, "apply batches of {burst} records");
     }
 }

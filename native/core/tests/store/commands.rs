@@ -1,4 +1,4 @@
-//! What each command does, and what it answers.
+//! The effect and the result of each command.
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
@@ -231,7 +231,7 @@ fn ranges_see_the_burst_before_them() {
         .delete_range(b"", b"", 2, true);
     assert_eq!(m.one(from_end).rows[3], Row::number(2));
     assert_eq!(m.entries(), [(b"c".to_vec(), 7, b"after".to_vec())]);
-    // A transaction that failed leaves its keys as RocksDB has them.
+    // After a failed transaction, the range sees the keys as they are in RocksDB.
     let undone = Batch::new()
         .transact(3)
         .put(b"c", b"no")

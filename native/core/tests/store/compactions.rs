@@ -1,4 +1,4 @@
-//! Compactions of a store on real files, which rest while they run.
+//! Throttled RocksDB compactions, on real files.
 
 use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
@@ -8,7 +8,7 @@ use crate::support::batches::{Batch, GROUP, Log, views};
 use crate::support::stores::{BLIND, IDENTITY};
 use crate::support::waiting::wait_until;
 
-const FLUSHES: usize = 14; // compaction begins at 12 files
+const FLUSHES: usize = 14; // Compaction starts at 12 files.
 const KEYS: usize = 64;
 
 fn open(folder: &tempfile::TempDir) -> Store {
@@ -19,7 +19,7 @@ fn open(folder: &tempfile::TempDir) -> Store {
     Store::open(folder.path(), IDENTITY, options).unwrap()
 }
 
-/// 1 MiB that overwrites the rounds before; every fourth key is gone after it.
+/// Returns about 1 MiB of writes that overwrite the earlier rounds and delete every fourth key.
 fn round(n: usize) -> Batch {
     let value = vec![n as u8; 16 * 1024];
     (0..KEYS).fold(Batch::new(), |batch, key| {
@@ -82,7 +82,7 @@ fn files_are_merged_beside_the_work_and_nothing_is_lost() {
     }
     let before = store.digest(GROUP).unwrap();
     until_merged(&store, &folder);
-    store.flush().unwrap(); // forgets the digest, too
+    store.flush().unwrap(); // Also clears the cached digest.
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);
     assert_eq!(open(&folder).digest(GROUP).unwrap().1, before.1);
@@ -116,11 +116,11 @@ fn the_space_of_a_group_that_goes_comes_back_although_its_sibling_stays() {
     store.remove(2, 1).unwrap();
     store.clear_left().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
-    store.flush().unwrap(); // forgets the digest, too
+    store.flush().unwrap(); // Also clears the cached digest.
     assert_eq!(store.digest(GROUP).unwrap(), kept);
 }
 
-/// 1 MiB that does not compress.
+/// Returns a batch with 1 MiB of incompressible values.
 fn filling(prefix: &str, n: u64) -> Batch {
     let mut state = n;
     let mut byte = || {

@@ -1,4 +1,4 @@
-//! Reads, scans and status from several threads while one applies.
+//! Reads, scans and status calls on several threads while another thread applies records.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,8 +12,8 @@ use crate::support::stores::{BLIND, Machine};
 const KEYS: u8 = 20;
 const RECORDS: u64 = 2000;
 
-/// Each record writes its number to every key, so a view is whole if all values agree, and its revision tells which
-/// record was the last: `KEYS` revisions for each.
+/// Each record writes its number to every key and uses `KEYS` revisions. A read is consistent if
+/// all values equal the record number that its revision implies.
 #[test]
 fn views_are_whole_and_know_their_revision() {
     let mut m = Machine::new();
@@ -30,7 +30,7 @@ fn views_are_whole_and_know_their_revision() {
             .apply(GROUP, &mut views(record), BLIND, &mut Vec::new())
             .unwrap();
     };
-    apply(&records[0]); // a group that has nothing is not read
+    apply(&records[0]); // A group without state cannot be read.
     std::thread::scope(|scope| {
         for look in [read, read_twice, scan] {
             let done = &done;
@@ -39,7 +39,7 @@ fn views_are_whole_and_know_their_revision() {
                 while !done.load(Ordering::Acquire) {
                     let (revision, entries) = look(store);
                     let record = check(revision, &entries);
-                    assert!(record >= last, "views never go back");
+                    assert!(record >= last, "reads never go back in time");
                     last = record;
                     store.status();
                 }
@@ -62,7 +62,8 @@ fn views_are_whole_and_know_their_revision() {
     assert_eq!(store.flushed(GROUP), RECORDS);
 }
 
-/// No value is older than a view that was made before, nor newer than one that is made afterwards.
+/// Checks that a cached read returns a value between those of read snapshots taken before and after
+/// it.
 fn peek(store: &Store) {
     let record = || store.view(GROUP).unwrap().revision() / u64::from(KEYS);
     let (before, mut value) = (record(), Vec::new());
@@ -79,7 +80,8 @@ fn read(store: &Store) -> (u64, Vec<Entry>) {
     read_over(store, &view, Tier::All)
 }
 
-/// From memory, where values are found that other views have seen: by the older of two views last.
+/// Reads from a newer snapshot and then from an older one. The older read must not see values that
+/// the newer one has cached.
 fn read_twice(store: &Store) -> (u64, Vec<Entry>) {
     let older = store.view(GROUP).unwrap();
     let (revision, entries) = read_over(store, &store.view(GROUP).unwrap(), Tier::Memory);
@@ -108,10 +110,10 @@ fn scan(store: &Store) -> (u64, Vec<Entry>) {
     (page.revision, page.entries)
 }
 
-/// The record that a view ends with.
+/// Checks that all entries come from the same record, and returns the number of that record.
 fn check(revision: u64, entries: &[Entry]) -> u64 {
     let record = revision / u64::from(KEYS);
-    assert_eq!(revision % u64::from(KEYS), 0, "a view within a record");
+    assert_eq!(revision % u64::from(KEYS), 0, "the read saw a partly applied record");
     assert_eq!(
         entries.len(),
         if record == 0 { 0 } else { usize::from(KEYS) }

@@ -1,4 +1,5 @@
-//! The digest of a group: the same wherever bursts and crashes fall, another for any other state.
+//! A group's digest does not depend on apply batch boundaries or crashes, and differs for any other
+//! state.
 
 use eraft_core::store::StoreLimits;
 use proptest::prelude::*;
@@ -7,7 +8,7 @@ use crate::support::batches::{self, Batch, GROUP};
 use crate::support::seeds;
 use crate::support::stores::{self, Machine};
 
-fn machine() -> Machine {
+fn new_store() -> Machine {
     Machine::with(StoreLimits {
         sessions_max: 3,
         ..StoreLimits::default()
@@ -20,12 +21,13 @@ fn digest(machine: &Machine) -> String {
     digest
 }
 
-/// Numbers that a batch is made of; sessions are those that were registered, evicted ones and duplicates included.
+/// Selects the command kind, session, key and value of a batch. The session may be an evicted one,
+/// and the batch a duplicate.
 type Draft = (u8, u8, u8, u8);
 
-/// One record of each draft.
+/// Returns a store whose log has one unapplied record for each spec.
 fn records(drafts: &[Draft]) -> Machine {
-    let mut log = machine();
+    let mut log = new_store();
     let mut sessions: Vec<(u64, u64)> = Vec::new();
     for &(what, session, key, value) in drafts {
         let (key, value) = ([b'k', key % 5], [value]);
@@ -34,7 +36,7 @@ fn records(drafts: &[Draft]) -> Machine {
             0 => Batch::new(),
             count => {
                 let (id, sequence) = &mut sessions[session as usize % count];
-                *sequence += u64::from(session % 4 != 0); // else the batch before once more
+                *sequence += u64::from(session % 4 != 0); // Adding 0 produces a duplicate.
                 let acknowledged = sequence.saturating_sub(u64::from(session % 3) + 1);
                 Batch::of(*id, (*sequence).max(1), acknowledged)
             }
@@ -58,7 +60,8 @@ fn records(drafts: &[Draft]) -> Machine {
     log
 }
 
-/// The records applied in bursts of these lengths, again and again; 0 is a crash, 9 a flush.
+/// Applies the records in apply batches of the given sizes, cycling through them. Size 0 means a
+/// crash, and 9 a flush.
 fn applied_in(drafts: &[Draft], bursts: &[usize]) -> Machine {
     let mut machine = records(drafts);
     let mut bursts = bursts.iter().cycle();
@@ -93,12 +96,11 @@ proptest! {
         bursts in prop::collection::vec(prop::sample::select(&[1usize, 1, 2, 3, 7, 9, 0][..]), 1..8),
     ) {
         let whole = digest(&applied_in(&drafts, &[]));
-        // Each round ends with a burst that no crash takes back.
+        // Each cycle ends with an apply and a flush, so it makes progress despite crashes.
         let bursts = [&bursts[..], &[2, 9]].concat();
         prop_assert_eq!(digest(&applied_in(&drafts, &bursts)), whole);
     }
 
-    /// One byte of one value, and nothing else, differs.
     #[test]
     fn any_differing_byte_shows(
         drafts in prop::collection::vec(any::<Draft>(), 1..20),
@@ -117,11 +119,11 @@ proptest! {
     }
 }
 
-/// Flushes in memory merge what they have made before; a digest that is asked for again is the one of now.
+/// The in-memory store also compacts when it flushes. A cached digest must never be stale.
 #[test]
 fn flushes_and_merges_do_not_show() {
-    let mut flushed = machine();
-    let mut plain = machine();
+    let mut flushed = new_store();
+    let mut plain = new_store();
     for n in 0..20u8 {
         for machine in [&mut flushed, &mut plain] {
             machine.one(Batch::new().put(&[b'k', n % 3], &[n]));
@@ -134,11 +136,11 @@ fn flushes_and_merges_do_not_show() {
     assert_eq!(digest(&flushed), digest(&plain));
 }
 
-/// Same data, and yet another state: what decides how the log goes on counts as well.
+/// The digest covers all state that affects how later entries are applied, not only the keys.
 #[test]
 fn what_is_not_data_counts_too() {
     let mut digests = std::collections::BTreeSet::new();
-    let mut put = machine();
+    let mut put = new_store();
     put.one(Batch::new().put(b"k", b"v"));
     digests.insert(digest(&put));
     put.one(Batch::register());
@@ -146,20 +148,20 @@ fn what_is_not_data_counts_too() {
     let id = put.applied().revision;
     put.one(Batch::of(id, 1, 0).put(b"k", b"v"));
     digests.insert(digest(&put));
-    put.one(Batch::of(id, 1, 0).put(b"k", b"v")); // refused as a duplicate; the index has moved all the same
+    put.one(Batch::of(id, 1, 0).put(b"k", b"v")); // A duplicate, but the applied index advances.
     digests.insert(digest(&put));
     assert_eq!(digests.len(), 4);
-    // The same data at the same index and revision, by a session or without.
+    // The same data at the same index and revision, written with and without a session.
     let written = |of: fn(u64) -> Batch| {
-        let mut machine = machine();
+        let mut machine = new_store();
         machine.one(Batch::register());
         machine.one(of(1).put(b"k", b"v"));
         assert_eq!(machine.applied().revision, 2);
         digest(&machine)
     };
     assert_ne!(written(|id| Batch::of(id, 1, 0)), written(|_| Batch::new()));
-    assert_eq!(machine().store().digest(GROUP).unwrap().0.index, 0);
+    assert_eq!(new_store().store().digest(GROUP).unwrap().0.index, 0);
     let untouched = digest(&put);
     assert_eq!(put.store().digest(GROUP + 1).unwrap().0.index, 0);
-    assert_eq!(digest(&put), untouched, "looking changes nothing");
+    assert_eq!(digest(&put), untouched, "computing a digest changes nothing");
 }

@@ -1,11 +1,12 @@
-//! What is evaluated and not yet written: invisible to reads, kept until it is written, made anew after a crash.
+//! Executed but unwritten records are invisible to reads, stay in memory until they are written,
+//! and are executed again after a crash.
 
 use eraft_core::store::{ApplyMode, StoreError};
 
 use crate::support::batches::{Batch, GROUP, Reply, Row, Scan, replies, views};
 use crate::support::stores::{Machine, WITH_RESULTS};
 
-/// Evaluates one more record with these batches.
+/// Appends a record with these batches to the log, executes it and returns its replies.
 fn evaluate(m: &mut Machine, batches: &[Batch]) -> Vec<Reply> {
     let record = m.log.record(batches);
     m.records.push(record);
@@ -20,7 +21,7 @@ fn evaluate_last(m: &Machine) -> Result<Vec<Reply>, StoreError> {
     Ok(replies(&results).pop().expect("one record").1)
 }
 
-/// The next write fails.
+/// Attempts a store write, and makes it fail.
 fn fail_to_write(m: &Machine) {
     m.disk.refuse_writes(1);
     let refused = m.store().write(GROUP, false);
@@ -69,7 +70,7 @@ fn a_burst_whose_write_failed_is_kept_and_written_before_what_follows() {
     evaluate(&mut m, &[Batch::new().put(b"k", b"1").put(b"l", b"1")]);
     fail_to_write(&m);
     assert_eq!((m.applied().index, m.entries().len()), (0, 0));
-    // Blind writes go on; what has to look at an entry waits, and takes nothing with it.
+    // Blind writes continue. A batch that must read an entry returns `Busy` and has no effect.
     evaluate(&mut m, &[Batch::new().put(b"k", b"2")]);
     fail_to_write(&m);
     let batch = Batch::new().put(b"m", b"3").append(b"l", b"3");
@@ -110,8 +111,8 @@ fn a_range_and_a_stored_answer_wait_for_the_write_before_them() {
     assert_eq!(m.entries(), []);
 }
 
-/// A crash takes what was not written, and what was written and not flushed: the log brings both again, with the same
-/// answers, also to duplicates.
+/// A crash loses unwritten and unflushed state. Replaying the log restores both with the same
+/// replies, also for duplicates.
 #[test]
 fn after_a_crash_the_same_comes_of_the_same_records() {
     let mut m = Machine::new();
@@ -121,7 +122,7 @@ fn after_a_crash_the_same_comes_of_the_same_records() {
         let batch = Batch::of(id, n, n.saturating_sub(4)).increment(b"n", 1);
         answers.push(evaluate(&mut m, &[batch.put_previous(b"k", &[n as u8])]));
         match n {
-            4 => m.store().flush().unwrap(), // of nothing: it is not written
+            4 => m.store().flush().unwrap(), // Nothing has been written yet.
             6 => assert_eq!(m.store().write(GROUP, false).unwrap().index, 7),
             7 => m.store().flush().unwrap(),
             9 => assert_eq!(m.store().write(GROUP, false).unwrap().index, 10),
@@ -135,7 +136,7 @@ fn after_a_crash_the_same_comes_of_the_same_records() {
     let before: Vec<_> = (9..=12).map(|n| duplicate(&mut m, n)).collect();
     fail_to_write(&m);
     m.reopen();
-    assert_eq!(m.applied().index, 7, "what was flushed");
+    assert_eq!(m.applied().index, 7, "only flushed state is recovered");
     let rest = m.records.split_off(7);
     for (n, record) in (7..).zip(rest) {
         m.records.push(record);
@@ -173,7 +174,8 @@ fn of_many_writes_of_a_key_the_last_one_is_written() {
     assert_eq!(found, expected.collect::<Vec<_>>());
 }
 
-/// The refusal of a record undoes the call, and no more: what was evaluated by calls before stays in the burst.
+/// An invalid record rolls back only the current call. Records from earlier calls stay in the apply
+/// batch.
 #[test]
 fn a_refused_call_leaves_the_open_burst_as_it_was() {
     let mut m = Machine::new();
@@ -214,7 +216,8 @@ fn a_refused_call_leaves_the_open_burst_as_it_was() {
     assert_eq!(m.store().status().sessions, Some(2));
 }
 
-/// A defect is an error like another: nothing has changed, and the process lives.
+/// A bug during execution is reported like any other error: nothing changes, and the process
+/// survives.
 #[test]
 fn a_panic_refuses_the_record_it_met() {
     const PAYLOAD: &str = "injected panic";
@@ -236,7 +239,8 @@ fn a_panic_refuses_the_record_it_met() {
     assert_eq!(evaluate_last(&m).unwrap()[0].rows, [Row::number(1)]);
 }
 
-/// Whoever is waited for neither walks a range nor looks at many large values.
+/// Inline execution blocks the JavaScript thread, so it must not iterate over a range or read many
+/// large values.
 #[test]
 fn what_may_take_long_is_left_to_another_thread() {
     let mut m = Machine::new();
@@ -267,7 +271,8 @@ fn what_may_take_long_is_left_to_another_thread() {
     }
 }
 
-/// Deleting skips what it knows to be gone: also where a write came between, a call was undone, or the state is another.
+/// Range deletion skips ranges that are cached as empty. The cache must stay correct after new puts
+/// and after a rolled-back call.
 #[test]
 fn ranges_that_are_known_to_be_empty_are_not_when_something_was_put_there() {
     let mut m = Machine::new();
@@ -292,7 +297,7 @@ fn ranges_that_are_known_to_be_empty_are_not_when_something_was_put_there() {
     m.store().write(GROUP, false).unwrap();
     evaluate(&mut m, &[Batch::new().put(b"q/a", b"").put(b"q/b", b"")]);
     m.store().write(GROUP, false).unwrap();
-    // The deletion that a refused call had made is undone.
+    // The range deletion of a failed call is rolled back.
     let range = Batch::new().delete_range(b"q/", b"q0", -1, false);
     let good = m.log.record(&[range]);
     let bytes = [&good[..], &m.log.seal(99, b"", 0)].concat();

@@ -1,4 +1,4 @@
-//! Keys with a time to live: who still sees them, and how they are found and deleted.
+//! Keys with a TTL: their visibility, and how expired keys are found and deleted.
 
 use eraft_core::command::kind;
 use eraft_core::store::Peek;
@@ -44,7 +44,7 @@ fn an_expired_key_is_absent_for_everybody_before_it_is_deleted() {
     assert_eq!(
         shards.entries(GROUP).len(),
         3,
-        "those that were written again stay"
+        "the keys that were written again remain"
     );
     assert_eq!(shards.store().due_at(GROUP), None);
 }

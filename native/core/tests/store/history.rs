@@ -1,4 +1,4 @@
-//! The history of a group: what it tells, how far back, and that it never keeps silent about a gap.
+//! A group's change log: its contents, its retention, and that a gap is always reported.
 
 use eraft_core::command::kind;
 use eraft_core::command::limits::HISTORY_MS;
@@ -37,7 +37,7 @@ fn rows(shards: &Shards) -> usize {
 fn it_tells_what_commands_did_and_each_command_in_one_page() {
     let mut shards = Shards::new();
     shards.one(GROUP, Batch::new().put(b"a", b"x"));
-    assert_eq!(rows(&shards), 1, "who never watches pays nothing");
+    assert_eq!(rows(&shards), 1, "a group without watchers stores no change log");
     let mut watcher = watch(&mut shards);
     let batch = Batch::new()
         .append(b"a", b"y")
@@ -98,7 +98,7 @@ fn a_cursor_is_good_until_a_change_is_not_kept() {
     shards.pass(GROUP, HISTORY_MS);
     assert_eq!(watcher.next(shards.store(), GROUP, MIB).unwrap().len(), 1);
     shards.one(GROUP, Batch::new().put(b"a", b"nobody has asked for long"));
-    assert_eq!(rows(&shards), 2, "no page is left");
+    assert_eq!(rows(&shards), 2, "all change log pages are deleted");
     let mut later = watch(&mut shards);
     shards.one(GROUP, Batch::new().put(b"a", b"2"));
     assert_eq!(watcher.next(shards.store(), GROUP, MIB), Err(HistoryLost));
@@ -118,7 +118,7 @@ fn it_is_bounded_and_the_same_however_the_log_is_cut_into_bursts() {
     assert_eq!(first.next(shards.store(), GROUP, MIB), Err(HistoryLost));
     assert!(rows(&shards) <= 32 * 1024 + 3);
     let mut second = watch(&mut shards);
-    shards.one(GROUP, appends(10_000)); // ten gigabytes of changes
+    shards.one(GROUP, appends(10_000)); // This would be 10 GB of changes.
     assert_eq!(second.next(shards.store(), GROUP, MIB), Err(HistoryLost));
     watch(&mut shards);
     shards.one(GROUP, appends(1));

@@ -1,4 +1,4 @@
-//! What stands on the disk, byte for byte, as docs/log-format.md says; and that nothing is left behind.
+//! The store's rows match docs/log-format.md byte for byte, and obsolete rows are deleted.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,10 +10,11 @@ use crate::support::stores::BLIND;
 
 type Raw = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// SipHash-2-4 of `SECRET`, computed apart from eraft: what is stored in place of it.
+/// The SipHash-2-4 of `SECRET`, computed independently of eraft. The store keeps this hash instead
+/// of the secret.
 const SECRET_PROOF: u64 = 0x95d2_f9f9_7315_48e1;
 
-/// Applies each record as a burst of its own, flushes, and reads what RocksDB then holds.
+/// Applies each element of `records` as one apply batch, flushes, and returns all RocksDB rows.
 fn stored(path: &Path, records: &[Vec<u8>]) -> Raw {
     let store = Store::open(path, b"owner", StoreOptions::default()).unwrap();
     for record in records {
@@ -97,7 +98,6 @@ fn keys_and_values_have_their_documented_form() {
     assert_eq!(stored(folder.path(), &records), wanted);
 }
 
-/// Results that are acknowledged, and sessions that gave way, take no room.
 #[test]
 fn what_is_acknowledged_is_removed() {
     let folder = tempfile::tempdir().unwrap();
@@ -120,7 +120,7 @@ fn what_is_acknowledged_is_removed() {
             .collect()
     };
     assert_eq!(results(&stored(folder.path(), &records)), [5, 6]);
-    // Within one burst, nothing that is acknowledged is ever written.
+    // A result that is acknowledged within the same apply batch is never written.
     let burst = [
         increments(&mut log, 7..9, 6),
         increments(&mut log, 9..10, 8),
@@ -145,6 +145,6 @@ fn what_is_acknowledged_is_removed() {
     assert_eq!(
         raw.keys().filter(|key| key[4] == 2).count(),
         1,
-        "the new session alone"
+        "only the new session remains"
     );
 }

@@ -1,4 +1,4 @@
-//! Where the state machine says no, ends early or leaves out: bounds on bursts, records, ranges and replies.
+//! Limits on apply batches, records, range deletions and replies.
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
@@ -6,7 +6,7 @@ use eraft_core::store::StoreLimits;
 use crate::support::batches::{Batch, GROUP, Log, Reply, Row, replies, views};
 use crate::support::stores::{BLIND, Machine, WITH_RESULTS};
 
-/// One record may find no more than 64 MiB of values, and one more; the same wherever bursts begin.
+/// A record may read 64 MiB of values, plus the one value that crosses the limit.
 #[test]
 fn a_record_of_large_appends_is_bounded() {
     let key = |n: usize| format!("k{n:04}").into_bytes();
@@ -21,11 +21,11 @@ fn a_record_of_large_appends_is_bounded() {
     assert_eq!(
         m.value(&key(0)),
         Some(vec![]),
-        "a plain put is never refused"
+        "a plain put is never rejected"
     );
 }
 
-/// Memory follows what is written: thousands of appends to one large value hold it once.
+/// Thousands of appends to one large value keep only one copy of it in memory.
 #[test]
 fn appends_to_one_large_value_share_its_bytes() {
     let mut m = Machine::new();
@@ -41,7 +41,8 @@ fn appends_to_one_large_value_share_its_bytes() {
     assert_eq!(m.value(b"log").unwrap().len(), 920_000);
 }
 
-/// A transaction that looks at too much by itself would meet that again: it is told so. Those behind it may come again.
+/// A transaction that exceeds the budget by itself would fail again, so it gets a permanent error.
+/// The commands after it get a retryable one.
 #[test]
 fn looks_at_a_large_value_are_bounded() {
     let mut m = Machine::new();
@@ -59,7 +60,8 @@ fn looks_at_a_large_value_are_bounded() {
     assert!(m.value(b"large").is_some() && m.value(b"c").is_some());
 }
 
-/// What ranges pass counts, also when it is gone; and there are only so many of them.
+/// Every key that a range deletion scans counts towards the budget, even if it is already deleted.
+/// The number of ranges is limited too.
 #[test]
 fn the_ranges_of_a_record_are_bounded() {
     let mut m = Machine::new();
@@ -75,7 +77,7 @@ fn the_ranges_of_a_record_are_bounded() {
         let rows = replies.into_iter().flat_map(|reply| reply.rows);
         rows.map(|row| row.status).collect()
     };
-    // Each passes 8000 keys of 44 bytes and 256 more.
+    // Each range scans 8,000 keys, which cost 44 bytes plus 256 bytes of overhead each.
     let walks = (64usize << 20).div_ceil(8000 * 300);
     let found = status(m.apply(&[ranges(b""), ranges(b"")]));
     assert_eq!(found, [vec![0; walks], vec![4; 32 - walks]].concat());
@@ -83,8 +85,8 @@ fn the_ranges_of_a_record_are_bounded() {
     assert_eq!(found, [vec![0; 64], vec![4; 16]].concat());
 }
 
-/// The bound on what the appends of one record make is the same on every replica, wherever its bursts begin: a value
-/// that was deleted, or appended to, by the record before counts the same from the overlay as from RocksDB.
+/// The cost of a record must be the same on every replica. A value that the previous record deleted
+/// or appended to costs the same whether it comes from the overlay or from RocksDB.
 #[test]
 fn the_bound_of_a_record_does_not_depend_on_bursts() {
     const LARGE: usize = (1 << 20) - 16;
@@ -101,7 +103,8 @@ fn the_bound_of_a_record_does_not_depend_on_bursts() {
             .append(b"gone", b"")
             .delete(b"gone")]),
     );
-    // 63 large values leave room for this one, and for one command more, which copies it.
+    // After 63 large values, the budget allows the first append to `gone` and one more, which
+    // copies the value.
     let appends = (0..63).fold(Batch::new(), |batch, n| batch.append(&key(n), b"2"));
     records.push(
         log.record(&[
@@ -150,7 +153,7 @@ fn a_large_burst_ends_early_at_a_record() {
         .unwrap();
     drop(records);
     assert_eq!(applied.index, 64);
-    assert_eq!(taken, 64, "no record is taken and left out");
+    assert_eq!(taken, 64, "every record taken from the iterator is applied");
     assert_eq!(m.applied(), applied);
     let rest = m.records[64..].concat();
     assert_eq!(
@@ -162,7 +165,7 @@ fn a_large_burst_ends_early_at_a_record() {
     );
 }
 
-/// Keys of a range are kept in many chunks; each stays what it was.
+/// The keys of a large range are buffered in many chunks, and must stay intact.
 #[test]
 fn a_large_range_is_deleted_whole() {
     let limits = StoreLimits {
@@ -190,7 +193,8 @@ fn a_large_range_is_deleted_whole() {
     );
 }
 
-/// A reply has to fit into a client frame: the values that do not are marked, and their revisions are told.
+/// A reply must fit into one client frame. Values that do not fit are marked as omitted, but their
+/// revisions are returned.
 #[test]
 fn values_beyond_the_reply_are_left_out() {
     let mut m = Machine::new();

@@ -1,10 +1,11 @@
-//! Keys that one group lends to another, step by step.
+//! The steps of a cross-shard transaction in the store: prepare, import, decide, resolve and
+//! forget.
 
 use eraft_core::command::flag::WIDE;
 use eraft_core::command::kind::{APPEND, BORROW, FORGET, INCREMENT, LEND, PUT, RELEASE, RETURN};
 use eraft_core::store::{Store, StoreError};
 
-use crate::support::batches::{Batch, GROUP as OWNER, Scan};
+use crate::support::batches::{Batch, GROUP as PARTICIPANT, Scan};
 use crate::support::lasting::Watcher;
 use crate::support::shards::Shards;
 
@@ -13,13 +14,13 @@ const HELD_UP: u8 = 6;
 
 fn two() -> Shards {
     let mut shards = Shards::new();
-    shards.one(OWNER, Batch::new().put(b"a", b"1").put(b"c", b"1"));
-    shards.split(OWNER, HOME, b"m");
+    shards.one(PARTICIPANT, Batch::new().put(b"a", b"1").put(b"c", b"1"));
+    shards.split(PARTICIPANT, HOME, b"m");
     shards
 }
 
 impl Shards {
-    /// None: it was not done.
+    /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
     fn step(
         &mut self,
         group: u32,
@@ -35,7 +36,8 @@ impl Shards {
             .value
     }
 
-    /// As leaders do before a borrow and a return.
+    /// Raises the group's next revision to the highest of all groups, as a leader does before an
+    /// import or a resolve.
     fn raise(&mut self, group: u32) {
         let highest = self
             .journals
@@ -46,13 +48,13 @@ impl Shards {
         self.journals.get_mut(&group).unwrap().log.next_revision = highest;
     }
 
-    /// Each byte is a key.
+    /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
     fn lend(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
         let wishes: Vec<u8> = keys.iter().flat_map(|key| [1, 1, 0, *key]).collect();
-        self.step(OWNER, LEND, &keys[..1], &wishes, HOME.into())
+        self.step(PARTICIPANT, LEND, &keys[..1], &wishes, HOME.into())
     }
 
-    /// Returns the name.
+    /// Prepares the keys and imports them on the coordinator. Returns the lock id.
     fn fetch(&mut self, keys: &[u8]) -> Vec<u8> {
         let parcel = self.lend(keys).unwrap();
         self.raise(HOME);
@@ -74,7 +76,8 @@ impl Shards {
         self.step(group, RETURN, key, &parcel, 0)
     }
 
-    /// From the rows alone, which a snapshot would take.
+    /// Checks that every row is valid in a snapshot, then flushes and restarts, so that the state
+    /// is reloaded from the rows.
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
@@ -100,7 +103,7 @@ fn a_key_is_in_one_place_whatever_restarts_or_splits() {
         Batch::new().put(b"a", b"x"),
         Batch::new().delete_range(b"b", b"d", -1, false),
     ] {
-        assert_eq!(shards.one(OWNER, batch).status, HELD_UP);
+        assert_eq!(shards.one(PARTICIPANT, batch).status, HELD_UP);
     }
     let scan = |end: &[u8]| Scan {
         first: b"b".into(),
@@ -108,15 +111,15 @@ fn a_key_is_in_one_place_whatever_restarts_or_splits() {
         ..Scan::default()
     };
     assert_eq!(
-        [b"c", b"d"].map(|end| shards.scan(OWNER, &scan(end)).err()),
+        [b"c", b"d"].map(|end| shards.scan(PARTICIPANT, &scan(end)).err()),
         [None, Some(StoreError::Lent)]
     );
     for key in [b"a", b"c", b"c"] {
         assert_eq!(shards.wide(INCREMENT, key, b"", 1), 0);
         shards.reopen();
     }
-    shards.split(OWNER, 3, b"b");
-    assert_eq!(shards.bring(name, 0, OWNER, b"a").unwrap(), b"b");
+    shards.split(PARTICIPANT, 3, b"b");
+    assert_eq!(shards.bring(name, 0, PARTICIPANT, b"a").unwrap(), b"b");
     shards.reopen();
     assert_eq!(shards.wide(INCREMENT, b"c", b"", 1), HELD_UP);
     assert_eq!(shards.read(3, &[b"c"]), Err(StoreError::Lent));
@@ -125,7 +128,7 @@ fn a_key_is_in_one_place_whatever_restarts_or_splits() {
     shards.reopen();
     assert_eq!(
         [
-            shards.value(OWNER, b"a").unwrap(),
+            shards.value(PARTICIPANT, b"a").unwrap(),
             shards.value(3, b"c").unwrap()
         ],
         [b"2", b"3"]
@@ -149,17 +152,17 @@ fn a_loan_is_borrowed_only_in_its_term_and_behind_its_revisions() {
 fn watchers_get_each_change_once_however_its_parcels_come() {
     let shards = &mut two();
     let mut watcher = Watcher {
-        position: shards.keep(OWNER, b"a"),
+        position: shards.keep(PARTICIPANT, b"a"),
         ..Watcher::default()
     };
     let name = &shards.fetch(b"a");
     shards.wide(PUT, b"a", &[b'x'; 600_000], 0);
     shards.wide(APPEND, b"a", b"y", 0);
     assert_eq!(
-        [1, 0, 0, 1, 0].map(|number| shards.bring(name, number, OWNER, b"a").is_some()),
+        [1, 0, 0, 1, 0].map(|number| shards.bring(name, number, PARTICIPANT, b"a").is_some()),
         [false, true, true, true, true]
     );
-    let told = watcher.next(shards.store(), OWNER, 3_000_000).unwrap();
+    let told = watcher.next(shards.store(), PARTICIPANT, 3_000_000).unwrap();
     assert_eq!(
         told.iter().map(String::len).collect::<Vec<_>>(),
         [600_006, 600_007]
@@ -171,26 +174,26 @@ fn keys_expire_by_the_time_of_their_owner_and_not_while_they_are_lent() {
     let shards = &mut two();
     shards.pass(HOME, 1_000);
     shards.one(
-        OWNER,
+        PARTICIPANT,
         Batch::new()
             .put_for(b"a", b"1", 100)
             .put_for(b"b", b"1", 10),
     );
     let mut watcher = Watcher {
-        position: shards.keep(OWNER, b"a"),
+        position: shards.keep(PARTICIPANT, b"a"),
         ..Watcher::default()
     };
     let name = &shards.fetch(b"abc");
     shards.wide(INCREMENT, b"a", b"", 1);
     shards.wide(PUT, b"c", b"new", 200);
-    shards.pass(OWNER, 50);
-    shards.sweep(OWNER);
-    shards.bring(name, 0, OWNER, b"a");
+    shards.pass(PARTICIPANT, 50);
+    shards.sweep(PARTICIPANT);
+    shards.bring(name, 0, PARTICIPANT, b"a");
     let after = |ms| {
-        shards.pass(OWNER, ms);
-        shards.sweep(OWNER);
+        shards.pass(PARTICIPANT, ms);
+        shards.sweep(PARTICIPANT);
         watcher
-            .next(shards.store(), OWNER, 1_000)
+            .next(shards.store(), PARTICIPANT, 1_000)
             .unwrap()
             .join(", ")
     };
@@ -200,14 +203,14 @@ fn keys_expire_by_the_time_of_their_owner_and_not_while_they_are_lent() {
     );
 }
 
-/// Each group as its store has it, in the order of their keys.
+/// Merges groups, each taken from the given store, into one. `groups` must be in key order.
 fn unite(groups: &[(u32, &Shards)]) -> Shards {
     let united = Shards::new();
     let (store, whole) = (united.store(), united.store().successor());
     for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
         let own = store
-            .successor_in(&whole, export.scope(), group == OWNER)
+            .successor_in(&whole, export.scope(), group == PARTICIPANT)
             .unwrap();
         export
             .rows(&mut |key, value| {
@@ -220,7 +223,7 @@ fn unite(groups: &[(u32, &Shards)]) -> Shards {
             .succeed(group, &own, export.scope().clone(), export.applied(), &[])
             .unwrap();
     }
-    store.unite(OWNER, &whole).unwrap();
+    store.unite(PARTICIPANT, &whole).unwrap();
     united
 }
 
@@ -229,8 +232,8 @@ fn groups_that_become_one_keep_the_changes_that_were_on_their_way() {
     let shards = &mut two();
     shards.fetch(b"a");
     shards.wide(INCREMENT, b"a", b"", 1);
-    let united = unite(&[(OWNER, shards), (HOME, shards)]);
-    assert_eq!(united.value(OWNER, b"a").unwrap(), b"2");
+    let united = unite(&[(PARTICIPANT, shards), (HOME, shards)]);
+    assert_eq!(united.value(PARTICIPANT, b"a").unwrap(), b"2");
 }
 
 #[test]
@@ -241,13 +244,13 @@ fn a_group_that_lags_changes_no_key_that_a_split_has_taken_from_it() {
         shards.wide(INCREMENT, b"c", b"", 1);
         (shards, name)
     });
-    ahead.split(OWNER, 3, b"b");
-    ahead.bring(&name, 0, OWNER, b"a");
+    ahead.split(PARTICIPANT, 3, b"b");
+    ahead.bring(&name, 0, PARTICIPANT, b"a");
     ahead.bring(&name, 0, 3, b"b");
     ahead.one(3, Batch::new().put(b"c", b"newer").put_for(b"d", b"1", 100));
     ahead.pass(3, 200);
-    let united = unite(&[(OWNER, &lagging), (3, &ahead), (HOME, &lagging)]);
-    assert_eq!(united.value(OWNER, b"a").unwrap(), b"2");
-    assert_eq!(united.value(OWNER, b"c").unwrap(), b"newer");
-    assert_eq!(united.value(OWNER, b"d"), None);
+    let united = unite(&[(PARTICIPANT, &lagging), (3, &ahead), (HOME, &lagging)]);
+    assert_eq!(united.value(PARTICIPANT, b"a").unwrap(), b"2");
+    assert_eq!(united.value(PARTICIPANT, b"c").unwrap(), b"newer");
+    assert_eq!(united.value(PARTICIPANT, b"d"), None);
 }

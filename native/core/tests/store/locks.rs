@@ -1,4 +1,5 @@
-//! Locks in the state machine: who gets one, and who is called next.
+//! Locks in the state machine: acquisition order, fencing tokens and notification of the next
+//! waiter.
 
 use eraft_core::command::kind::{LOCK, RENEW, UNLOCK};
 

@@ -1,5 +1,5 @@
-//! The store against a plain model: random records of every command and of sessions, evaluated and written wherever it falls,
-//! with a crash between any two.
+//! Checks the store against the reference model. Random records with every command and with
+//! sessions are executed and written at random points, with crashes in between.
 
 use eraft_core::command::verify_batch;
 use eraft_core::store::{ApplyMode, StoreError, StoreLimits};
@@ -19,14 +19,14 @@ const LIMITS: fn() -> StoreLimits = || StoreLimits {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A record with these batches; not applied yet.
+    /// Appends a record with these batches to the log, without executing it.
     Record(Vec<Draft>),
-    /// What was recorded is evaluated, into the open burst.
+    /// Executes the pending records into the open apply batch.
     Evaluate,
-    /// The open burst is written, or that fails.
+    /// Writes the open apply batch. With `false`, the write fails.
     Write(bool),
     Flush,
-    /// What a crash lost is applied again, this many records in one burst.
+    /// Crashes, and executes the lost records again, this many per call.
     Crash(usize),
     Scan(Scan),
 }
@@ -46,14 +46,14 @@ fn step() -> impl Strategy<Value = Step> {
 struct Pair {
     machine: Machine,
     model: Model,
-    /// Ids as they were registered; some are evicted.
+    /// All session ids in order of registration, including evicted ones.
     registered: Vec<u64>,
-    /// What the model says about each record.
+    /// The model's replies for each record.
     expected: Vec<Vec<Reply>>,
-    /// Records that the store has evaluated since it was created, and how many of them reads see.
+    /// The number of records executed. `written` counts those that are visible to reads.
     evaluated: usize,
     written: usize,
-    /// A write was refused, and no other has come since.
+    /// True if the last store write failed.
     closed: bool,
 }
 
@@ -75,7 +75,7 @@ impl Pair {
         }
     }
 
-    /// Turns a draft into a batch that the verifier lets through, as the model stands.
+    /// Builds a valid batch from `spec`, using the model's current sessions.
     fn batch(&self, draft: &Draft) -> Batch {
         let Draft::Of {
             session,
@@ -110,11 +110,11 @@ impl Pair {
         let mut expected = Vec::new();
         for draft in drafts {
             let batch = self.batch(draft);
-            verify_batch(&batch.encode()).expect("a good batch");
+            verify_batch(&batch.encode()).expect("a valid batch");
             if matches!(draft, Draft::Register) {
                 self.registered.push(revision);
             }
-            expected.push(self.model.batch(&batch, revision));
+            expected.push(self.model.apply_batch(&batch, revision));
             revision += u64::from(batch.count());
             batches.push(batch);
         }
@@ -123,12 +123,13 @@ impl Pair {
         self.expected.push(expected);
     }
 
-    /// Evaluates the next `count` records and compares every reply.
+    /// Executes the next `count` records, and compares every reply with the model's.
     fn evaluate(&mut self, count: usize) -> Result<(), TestCaseError> {
         let end = self.expected.len().min(self.evaluated + count);
         let bytes = self.machine.records[self.evaluated..end].concat();
         let mut results = Vec::new();
-        // As on the JS thread first; what is not in memory then goes to another, and what waits for a write to the writer.
+        // Follows the engine: try inline first, then in the mode that may read the disk. If the
+        // store is still busy, retry the failed write.
         let inline = ApplyMode {
             results: true,
             no_slowdown: true,
@@ -142,7 +143,7 @@ impl Pair {
             }
         }
         if done == Err(StoreError::Busy) {
-            prop_assert!(self.closed, "nothing waits to be written");
+            prop_assert!(self.closed, "the store is busy although no write has failed");
             self.write()?;
             return self.evaluate(count);
         }

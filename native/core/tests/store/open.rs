@@ -1,4 +1,5 @@
-//! Opening, closing, crashing, flushing: what survives, whose it is, and what damage looks like. On real files.
+//! Opening, flushing and reopening a store on real files: durability, identity checks and
+//! corruption.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,7 +83,7 @@ fn a_background_flush_is_seen() {
             &log.record(&[Batch::new().put(&n.to_be_bytes(), &vec![n as u8; 100_000])]),
         );
     }
-    // The last record fills no memtable: waiting for everything before it must be enough.
+    // The last memtable may never fill up, so wait only for the first flush.
     wait_until(|| {
         store.refresh_flushed().unwrap();
         store.flushed(GROUP) > 0
@@ -182,13 +183,13 @@ fn store_with_tables(folder: &Path) {
 fn damage_is_told_and_not_repaired() {
     type Break = fn(&Path);
     let breaks: [(&str, Break); 4] = [
-        ("CURRENT names nothing", |folder| {
+        ("CURRENT names a missing manifest", |folder| {
             fs::write(folder.join("CURRENT"), "MANIFEST-999999\n").unwrap()
         }),
-        ("a table is gone", |folder| {
+        ("an SST file is missing", |folder| {
             fs::remove_file(&files(folder, ".sst")[0]).unwrap()
         }),
-        ("a table is cut", |folder| {
+        ("an SST file is truncated", |folder| {
             let table = &files(folder, ".sst")[0];
             let bytes = fs::read(table).unwrap();
             fs::write(table, &bytes[..bytes.len() / 2]).unwrap();
@@ -204,7 +205,7 @@ fn damage_is_told_and_not_repaired() {
         damage(folder.path());
         match open(folder.path()) {
             Err(StoreError::Damaged { .. }) => {}
-            Err(StoreError::Io { .. }) if name == "CURRENT names nothing" => {}
+            Err(StoreError::Io { .. }) if name == "CURRENT names a missing manifest" => {}
             other => panic!("{name}: {:?}", other.err()),
         }
     }
@@ -244,7 +245,6 @@ fn a_folder_that_cannot_be_is_an_io_error() {
     assert_eq!(error.wire(), 45, "{error}");
 }
 
-/// The first blank record of a log names the cluster, for good.
 #[test]
 fn the_cluster_has_the_id_that_was_drawn_first() {
     let folder = tempfile::tempdir().unwrap();

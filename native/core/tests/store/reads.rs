@@ -1,4 +1,4 @@
-//! Reads: one snapshot, two tiers, pages both ways, pinned views.
+//! Reads and scans: read snapshots, memory-only reads, paging and pinned scans.
 
 use std::sync::Arc;
 
@@ -96,7 +96,8 @@ fn existence_alone() {
     assert_eq!((revision, none.len()), (40, 0));
 }
 
-/// After a restart nothing is cached: the memory tier says so, appends nothing, and the other tier reads the same view.
+/// Nothing is cached after a restart. A memory-only read reports a miss and writes no output, and a
+/// full read of the same snapshot succeeds.
 #[test]
 fn what_is_not_in_memory_is_left_to_others() {
     let mut m = filled(20_000);
@@ -127,7 +128,7 @@ fn what_is_not_in_memory_is_left_to_others() {
                 .unwrap()
         );
         assert_eq!(cached, out[6..]);
-        drop(view); // it keeps the files open
+        drop(view); // The snapshot keeps the database files open.
         m.reopen();
     }
 }
@@ -291,7 +292,7 @@ fn a_pinned_view_stays_as_it_was_until_its_last_page() {
     assert_eq!(m.store().status().views, 0);
     assert_eq!(m.try_scan(&rest, 0).err(), Some(StoreError::SnapshotLost));
     assert_eq!(m.scan(&Scan::default()).keys().len(), 0);
-    // One page is enough: nothing stays pinned.
+    // A scan that fits into one page pins no snapshot.
     let only = m.scan(&Scan {
         snapshot: 1,
         ..Scan::default()
@@ -302,7 +303,8 @@ fn a_pinned_view_stays_as_it_was_until_its_last_page() {
     );
 }
 
-/// A large value is fetched once for a request, however often it is named; and what does not fit the answer only costs a look.
+/// A large value is fetched once per request, however often its key is repeated. Keys beyond the
+/// fetch limit are left for a later request.
 #[test]
 fn what_a_request_costs_follows_from_what_is_there() {
     let mut m = Machine::new();
@@ -326,9 +328,9 @@ fn what_a_request_costs_follows_from_what_is_there() {
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let revisions: Vec<u64> = read(&keys, false).iter().map(|e| e.revision).collect();
     let looked_at: Vec<u64> = (1..=32).chain([0; 8]).collect();
-    assert_eq!(revisions, looked_at, "0: ask again");
+    assert_eq!(revisions, looked_at, "revision 0 means that the key must be requested again");
     assert!(read(&keys, true).iter().all(|entry| entry.revision > 0));
-    // Where others wait it is bounded by the room.
+    // An inline read is limited by the caller's byte budget.
     let (mut room, mut out) = (3 << 20, Vec::new());
     let one = read_batch(&[&[39]], false);
     let mut fits = || {

@@ -1,4 +1,4 @@
-//! Groups that go from a store: what is left of them, and of those that share a space with them.
+//! Removing a group from the store, and the effect on other groups in the same keyspace.
 
 use eraft_core::store::{Applied, Peek, Scope, StoreError};
 
@@ -7,7 +7,7 @@ use crate::support::shards::Shards;
 
 const VALUE: usize = 1000;
 
-/// Bytes that do not compress, others for each number.
+/// Returns an incompressible value that depends on `seed`.
 fn value(seed: u64) -> Vec<u8> {
     let mut state = seed + 1;
     let next = || {
@@ -27,7 +27,8 @@ fn fill(shards: &mut Shards, group: u32, prefix: &str) {
     }
 }
 
-/// `a…` in group 1, `h…` in group 2, `p…` in group 3, all in one space.
+/// Returns a store with keys `a…` in group 1, `h…` in group 2 and `p…` in group 3, all in one
+/// keyspace.
 fn siblings() -> Shards {
     let mut shards = Shards::new();
     for prefix in ["a", "h", "p"] {
@@ -38,10 +39,10 @@ fn siblings() -> Shards {
     shards
 }
 
-/// Bytes of tables, once everything that is gone has left them.
+/// Returns the size of the SST files after garbage collection and compaction.
 fn table_bytes(shards: &Shards) -> u64 {
     for _ in 0..8 {
-        // A flush that makes some files merges them.
+        // The in-memory store compacts once flushes have created enough files.
         shards.store().clear_left().unwrap();
         let store = shards.store();
         let other = store.successor();
@@ -77,7 +78,7 @@ fn the_rows_of_a_removed_group_go_and_its_siblings_keep_theirs() {
             let tier = eraft_core::store::Tier::All;
             shards.store().read(&view, &batch, tier, &mut out).unwrap();
             let found = batches::read_result(&out).1.remove(0).unwrap();
-            assert!(found.value == Some(value(0)), "who reads there still can");
+            assert!(found.value == Some(value(0)), "an existing read snapshot still sees the key");
             drop(view);
         }
         let after = table_bytes(&shards);
@@ -87,7 +88,7 @@ fn the_rows_of_a_removed_group_go_and_its_siblings_keep_theirs() {
             (100, 100)
         );
 
-        // The last ones take the whole space with them.
+        // Removing the last groups frees the whole keyspace.
         for group in [GROUP, 3] {
             shards.store().remove(group, 1).unwrap();
         }
@@ -107,7 +108,7 @@ fn a_group_without_a_state_has_nothing_to_say() {
         assert_eq!(
             peeked,
             Ok(Peek::NotInMemory),
-            "nobody says that it is absent"
+            "a cached read must not report the key as absent"
         );
         for snapshot in [0, 1] {
             let scan = Scan {
@@ -127,19 +128,19 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     let mut shards = Shards::new();
     fill(&mut shards, GROUP, "a");
     fill(&mut shards, GROUP, "h");
-    shards.store().remove(2, 7).unwrap(); // it was here, by a snapshot, and has gone
+    shards.store().remove(2, 7).unwrap(); // As if a snapshot had created it earlier.
     shards.store().finish_removal(2).unwrap();
     let before = table_bytes(&shards);
     assert!(shards.split(GROUP, 2, b"h").is_empty());
     assert!(shards.store().place(2).is_none());
     assert!(
         table_bytes(&shards) < before * 3 / 4,
-        "the rows go all the same"
+        "the child's rows are still deleted"
     );
     shards.crash();
     assert_eq!(shards.entries(GROUP).len(), 100);
 
-    // A snapshot of any index brings the group, and the tombstone stays.
+    // A snapshot at any index recreates the group, and the tombstone stays.
     let successor = shards.store().successor();
     let applied = Applied {
         index: 3,
@@ -157,5 +158,5 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     assert_eq!(shards.store().applied(2), applied);
     assert_eq!(shards.store().removed(), [(2, 7)]);
     shards.store().remove(2, 5).unwrap();
-    assert_eq!(shards.store().removed(), [(2, 7)], "the highest counts");
+    assert_eq!(shards.store().removed(), [(2, 7)], "the tombstone keeps the highest replica id");
 }

@@ -1,4 +1,5 @@
-//! One state in the place of another: who looks finds the old one or the new one.
+//! Replacing a group's state, as a snapshot installation does. Readers see either the old state or
+//! the new one.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -10,7 +11,8 @@ use crate::support::stores::*;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The rows of a state in which every key has `value`, behind so many registered sessions; and how far it is applied.
+/// Returns the rows and the applied position of a state with `sessions` sessions, in which every
+/// key has `value`.
 fn state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, Applied) {
     let mut m = Machine::new();
     for _ in 0..sessions {
@@ -25,7 +27,7 @@ fn state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, Appl
 fn rows_of(store: &Store) -> (Rows, Applied) {
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
-    // One row at a time: also a beginning anew behind each.
+    // Exports one row per call, which also tests resuming after each row.
     while !export
         .rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
@@ -59,13 +61,13 @@ fn what_goes_out_comes_in_whatever_was_there() {
     for key in 0..30u32 {
         m.one(Batch::new().put(format!("key-{key:03}").as_bytes(), b"old"));
     }
-    // Evaluated and not written: it goes as well.
+    // An executed but unwritten record is discarded too.
     let mut log = m.log;
     let record = log.record(&[Batch::new().put(b"key-900", b"pending")]);
     m.store()
         .evaluate(GROUP, &mut views(&record), BLIND, &mut Vec::new())
         .unwrap();
-    assert_eq!(m.get(b"key-005").unwrap().1, b"old"); // remembered from now on
+    assert_eq!(m.get(b"key-005").unwrap().1, b"old"); // The key is now in the row cache.
     assert_eq!(m.get(b"key-015").unwrap().1, b"old");
     replace(m.store(), &new);
     assert_eq!(rows_of(m.store()), new);
@@ -79,7 +81,8 @@ fn what_goes_out_comes_in_whatever_was_there() {
     assert_eq!(m.get(b"key-900"), None);
     m.reopen();
     assert_eq!(rows_of(m.store()), new);
-    // And the log goes on behind it, sessions too: the one that was registered by command 1.
+    // The log continues after the new state, and the session that was registered at revision 1 is
+    // usable.
     m.log = Log {
         index: new.1.index,
         term: 1,
@@ -109,7 +112,7 @@ fn until_it_succeeds_the_old_state_is_there_and_a_crash_leaves_nothing_of_the_ne
     m.store().clear_left().unwrap();
     m.store().flush().unwrap();
     assert!(m.store().status().keys_estimate < rows);
-    // Given up, it goes as well.
+    // A staged state that is abandoned is deleted too.
     let successor = m.store().successor();
     add(m.store(), &successor, &new.0);
     m.store().give_up(successor);
@@ -209,7 +212,7 @@ fn readers_beside_it_never_see_a_mixture() {
                     let (revision, entries) = read_result(&out);
                     let values: Vec<Vec<u8>> = entries
                         .into_iter()
-                        .map(|e| e.expect("in both").value.unwrap())
+                        .map(|e| e.expect("the key exists in both states").value.unwrap())
                         .collect();
                     let expected = if revision == old.1.revision {
                         &b"old"[..]
@@ -218,7 +221,7 @@ fn readers_beside_it_never_see_a_mixture() {
                     };
                     assert!(
                         values.iter().all(|value| value == expected),
-                        "a mixture at revision {revision}"
+                        "a mix of both states at revision {revision}"
                     );
                     seen.fetch_add(1, Ordering::Relaxed);
                 }

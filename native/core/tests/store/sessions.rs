@@ -1,4 +1,5 @@
-//! Exactly once: what a session's batches do when they come twice, too early, too late, or after a crash.
+//! Exactly-once semantics of sessions: duplicate, out-of-order and acknowledged batches, and
+//! crashes.
 
 use eraft_core::store::StoreLimits;
 
@@ -39,7 +40,7 @@ fn batches_apply_in_sequence_and_once() {
     assert_eq!(m.one(increment(3, 0)), refused(2, 2, 1));
     let second = m.one(increment(2, 0));
     assert_eq!(second.rows, [Row::number(2), Row::default()]);
-    // Duplicates get their first answer, with the session's present sequence.
+    // A duplicate gets the original reply, with the session's current sequence number.
     assert_eq!(
         m.one(increment(1, 0)),
         Reply {
@@ -49,7 +50,7 @@ fn batches_apply_in_sequence_and_once() {
     );
     assert_eq!(m.one(increment(2, 1)), second);
     assert_eq!(m.value(b"n"), Some(b"2".to_vec()));
-    // The third acknowledges the second.
+    // The third batch acknowledges the second.
     assert_eq!(m.one(increment(3, 2)).rows[0], Row::number(3));
     assert_eq!(m.one(increment(2, 1)), refused(3, 2, 3));
     assert_eq!(m.one(increment(1, 0)), refused(3, 2, 3));
@@ -68,7 +69,7 @@ fn plain_batches_are_answered_from_their_revision_alone() {
         Some(b"newer".to_vec()),
         "the duplicate changed nothing"
     );
-    assert_eq!(m.applied().revision, 6, "but took its revisions");
+    assert_eq!(m.applied().revision, 6, "the duplicate still used its revisions");
 }
 
 #[test]
@@ -82,7 +83,8 @@ fn unknown_sessions_are_refused() {
     assert_eq!(m.get(b"k"), None);
 }
 
-/// Ids are revisions: whoever guesses one gets no place in the session, learns nothing of it, and keeps nothing alive.
+/// Session ids are revisions, so they can be guessed. Without the secret, a client cannot use the
+/// session, learn its sequence number or keep it alive.
 #[test]
 fn a_session_belongs_to_who_registered_it() {
     let mut m = Machine::with(StoreLimits {
@@ -99,7 +101,7 @@ fn a_session_belongs_to_who_registered_it() {
     for sequence in 1..=3 {
         assert_eq!(m.one(stranger(sequence)), refused(4, 1, 0));
     }
-    // In one record, and of a session that the burst has touched: the same.
+    // The same holds for a session that the current apply batch has already used.
     let replies = m.apply(&[
         Batch::of(id, 2, 1).put(b"k", b"mine again"),
         stranger(3),
@@ -114,7 +116,7 @@ fn a_session_belongs_to_who_registered_it() {
     m.reopen();
     assert_eq!(m.one(stranger(4)), refused(4, 1, 0));
     assert_eq!(m.one(Batch::of(id, 4, 3).put(b"k", b"")).last_sequence, 4);
-    // The stranger names it last, and it is the oldest all the same.
+    // A batch with the wrong secret does not count as a use, so the session is still evicted first.
     register(&mut m);
     m.one(stranger(5));
     register(&mut m);
@@ -204,7 +206,7 @@ fn the_least_recently_used_session_gives_way() {
     assert_eq!(m.one(Batch::of(b, 1, 0).put(b"k", b"b")).status, 1);
     assert_eq!(m.one(Batch::of(a, 2, 0).put(b"k", b"a")).status, 0);
     assert_eq!(m.store().status().sessions, Some(2));
-    // Also within one burst, and after a crash.
+    // Eviction also works within one apply batch, and after a crash.
     m.store().flush().unwrap();
     m.crash();
     let replies = m.apply(&[
@@ -218,13 +220,13 @@ fn the_least_recently_used_session_gives_way() {
         replies[2].first_revision,
         replies[3].first_revision,
     );
-    assert_eq!(replies[1].status, 1, "c was used before a");
+    assert_eq!(replies[1].status, 1, "c was used less recently than a");
     for (id, status) in [(a, 1), (d, 1), (e, 0), (f, 0)] {
         assert_eq!(m.one(Batch::of(id, 1, 0).put(b"k", b"x")).status, status);
     }
 }
 
-/// A replica that nobody asks for results keeps the same sessions as one that answers.
+/// A follower, which returns no results, must keep the same session state as the leader.
 #[test]
 fn results_are_stored_whether_wanted_or_not() {
     let (mut leader, follower) = (Machine::new(), Machine::new());
@@ -255,7 +257,7 @@ fn results_are_stored_whether_wanted_or_not() {
     assert_eq!(answers[0], answers[1]);
 }
 
-/// Anybody may take a backup, and sessions are in it.
+/// Backups contain the session rows, so those must not reveal secrets.
 #[test]
 fn no_row_tells_the_secret_of_a_session() {
     let mut m = Machine::new();

@@ -1,4 +1,4 @@
-//! Splits in the store: who has which keys, what batches and reads of others are told, and what a crash makes of it.
+//! Splits in the store: key ownership, requests for keys of another shard, and crashes.
 
 use eraft_core::command::Split;
 use eraft_core::record::CONF_BYTES_MAX;
@@ -59,7 +59,7 @@ fn a_group_parts_with_its_keys_from_the_split_on() {
             shards.crash();
         }
     }
-    // Both go on from the same revision, each in its own log.
+    // Both groups continue from the same revision, each in its own log.
     assert_eq!(shards.one(GROUP, put(&["b"])).first_revision, 4);
     assert_eq!(shards.one(2, put(&["n", "o"])).first_revision, 4);
     assert_eq!(
@@ -132,16 +132,16 @@ fn what_was_applied_before_its_keys_left_is_answered_as_applied() {
         assert_eq!(
             shards.one(GROUP, foreign).status,
             4,
-            "whose session it is comes first"
+            "the secret is checked before the key range"
         );
-        assert_eq!(shards.one(2, batch(1, b"z")).status, 1, "sessions stay");
+        assert_eq!(shards.one(2, batch(1, b"z")).status, 1, "sessions stay with the parent");
         shards.crash();
     }
     let next = shards.one(GROUP, batch(2, b"a"));
     assert_eq!(
         (next.status, next.last_sequence),
         (0, 2),
-        "the refused batch has taken no number"
+        "the rejected batch used no sequence number"
     );
 }
 
@@ -166,7 +166,7 @@ fn reads_of_others_keys_are_refused_by_the_bounds_of_their_view() {
     };
     assert!(not_here(shards.scan(GROUP, &system).map(drop)));
     let rest = shards.scan(GROUP, &page(pinned)).unwrap();
-    assert_eq!(rest.entries.len(), 1, "the view is older than the split");
+    assert_eq!(rest.entries.len(), 1, "the pinned snapshot predates the split");
     let mut out = Vec::new();
     let mut peek = |group, key| shards.store().peek(group, key, &mut out).unwrap();
     assert_eq!(peek(GROUP, b"z"), Peek::NotInMemory);
@@ -189,7 +189,7 @@ fn an_empty_key_splits_off_everything_and_leaves_a_group_for_the_cluster_itself(
     assert_eq!(shards.one(GROUP, put(&["b"])).status, NOT_HERE);
     assert_eq!(shards.one(GROUP, system(put(&["a"]))).status, 0);
     let batch = system(Batch::of(session, 1, 0).put(b"s", b"1"));
-    assert_eq!(shards.one(GROUP, batch).status, 0, "its sessions stay");
+    assert_eq!(shards.one(GROUP, batch).status, 0, "sessions stay with the meta group");
     for flush in [true, false, true] {
         assert_eq!(keys(&shards, GROUP), ["a", "s"]);
         assert_eq!(keys(&shards, 2), ["a", "z"]);
@@ -208,7 +208,7 @@ fn an_empty_key_splits_off_everything_and_leaves_a_group_for_the_cluster_itself(
         shards.store().clear_left().unwrap();
         shards.crash();
     }
-    assert!(shards.split(GROUP, 3, b"").is_empty(), "only once");
+    assert!(shards.split(GROUP, 3, b"").is_empty(), "the empty key can be split off only once");
     assert_eq!(shards.split(2, 3, b"b").len(), 1);
 }
 
@@ -249,7 +249,8 @@ fn a_split_that_cannot_be_done_changes_nothing() {
     assert_eq!(shards.split_as(GROUP, &good).len(), 1);
 }
 
-/// A replica that is slow finds the new group made already, by a snapshot of its own: the old one only gives up the rows.
+/// On a lagging node, a snapshot may create the child before the parent applies the split. The
+/// parent then only drops the child's rows.
 #[test]
 fn a_late_split_leaves_the_new_group_as_it_is() {
     let mut shards = Shards::new();

@@ -1,4 +1,5 @@
-//! Groups that split and go, against a plain model: random records of several groups, in bursts of any length, with crashes between any two.
+//! Checks splits and removals of groups against a reference model. Random records of several groups
+//! are applied in batches of any length, with crashes between apply batches.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ enum Piece {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// `of`: None: no session; else of the session that was registered as this one: 0 is its next batch, -1 a copy, 1 a gap.
+    /// `session` is `None` for a batch without a session. Otherwise it selects a registered session
+    /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap.
     Write {
         group: usize,
         of: Option<(usize, i64)>,
@@ -30,7 +32,7 @@ enum Step {
     },
     Register(usize),
     Split(usize, u32, Key),
-    /// Records of this group so far are applied.
+    /// Applies all pending records of the selected group.
     Apply(usize),
     Remove(usize),
     Flush,
@@ -38,15 +40,15 @@ enum Step {
     Crash,
 }
 
-/// What a group must have.
+/// The expected state of one group.
 #[derive(Clone, Debug, Default)]
 struct Model {
     start: Key,
     end: Key,
     system: bool,
-    /// With their revisions.
+    /// Maps each key to its revision.
     entries: BTreeMap<Key, u64>,
-    /// First revisions of the batches of each session.
+    /// The first revision of each applied batch, by session id.
     sessions: BTreeMap<u64, Vec<u64>>,
     next_revision: u64,
     /// Status, first revision and last sequence of each record that is not applied yet.
@@ -71,7 +73,7 @@ impl Model {
             })
     }
 
-    /// The record is the next one of the log.
+    /// Applies `batch` as the next record of the log, and queues its expected reply.
     fn write(&mut self, batch: &Batch, pieces: &[Piece]) {
         let first = self.next_revision;
         self.next_revision += pieces.len() as u64;
@@ -105,7 +107,7 @@ impl Model {
         }
     }
 
-    /// What it parts with, if it can.
+    /// Splits at `key` and returns the child, or `None` if the split is invalid.
     fn split(&mut self, key: &Key) -> Option<Model> {
         let whole = self.start.is_empty() && self.end.is_empty() && !self.system;
         let inside = !key.is_empty() && self.has(key) && *key > self.start;
@@ -129,7 +131,7 @@ struct World {
     shards: Shards,
     models: BTreeMap<u32, Model>,
     sessions: Vec<u64>,
-    /// Numbers that were given to a group at some time.
+    /// All group ids that were ever assigned, including those of removed groups.
     used: Vec<u32>,
 }
 
@@ -138,7 +140,7 @@ impl World {
         *self.models.keys().nth(at % self.models.len()).unwrap()
     }
 
-    /// Adds a record to a group's log; not applied yet.
+    /// Appends a record to the group's log without applying it.
     fn record(&mut self, group: u32, batch: &Batch) {
         let journal = self.shards.journals.get_mut(&group).unwrap();
         let record = journal.log.record(std::slice::from_ref(batch));
@@ -237,7 +239,9 @@ impl World {
         }
     }
 
-    /// No two splits make one group. A number whose group has gone may come late.
+    /// Splits `group` at `key`. A child id that belongs to another live group is replaced by a
+    /// fresh one, because two splits never create the same group. The id of a removed group is
+    /// kept: it simulates a split that is applied after its child was removed.
     fn split(&mut self, group: u32, other: u32, key: &Key) {
         let is_taken = other != group && self.models.contains_key(&other);
         let other = match is_taken {

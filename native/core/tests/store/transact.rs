@@ -1,4 +1,5 @@
-//! Transactions: conditions, operations that see each other, and nothing at all when one of them fails.
+//! Transactions: conditions, operations that see each other's writes, and rollback when one
+//! operation fails.
 
 use crate::support::batches::{Batch, Entry, Row};
 use crate::support::stores::Machine;

@@ -1,4 +1,4 @@
-//! Pinned views of scans: how many, how long, and under which names.
+//! The read snapshots that scans pin: their number, lifetime and ids.
 
 use eraft_core::store::{StoreError, StoreLimits};
 
@@ -44,7 +44,7 @@ fn pinned_views_are_bounded_in_number_and_life() {
     assert_eq!(m.store().status().views, 0);
 }
 
-/// Who pins views learns nothing of the ids of others.
+/// A client must not be able to derive other clients' snapshot ids from its own.
 #[test]
 fn ids_of_views_cannot_be_counted_up() {
     let mut m = Machine::new();
@@ -60,7 +60,8 @@ fn ids_of_views_cannot_be_counted_up() {
     }
 }
 
-/// An id from before a restart, or of another replica, is lost; it never names somebody else's view.
+/// An id from before a restart, or from another replica, must not resolve to another client's
+/// snapshot.
 #[test]
 fn ids_of_views_differ_between_openings() {
     let open = |seed| {

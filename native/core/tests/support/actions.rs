@@ -1,6 +1,7 @@
-//! What a driver does to a log, chosen by hand or by a seed.
+//! The actions that the test driver performs on a WAL, and a seeded generator for them.
 
-/// Numbers are reduced to what is legal at the moment.
+/// One step of a WAL test. The driver clamps the numbers to values that are valid when the action
+/// runs.
 #[derive(Clone, Debug)]
 pub enum Action {
     Append {
@@ -8,7 +9,7 @@ pub enum Action {
         count: u64,
         bytes: usize,
     },
-    /// Replaces the last `back` entries by `count` of a newer term.
+    /// Replaces the last `back` entries with `count` entries of a newer term.
     Replace {
         group: u32,
         back: u64,
@@ -25,7 +26,7 @@ pub enum Action {
         group: u32,
         bytes: usize,
     },
-    /// All of these in one batch, of several groups.
+    /// Submits records, hard states and a configuration of several groups in one batch.
     Mixed {
         bytes: usize,
     },
@@ -33,13 +34,14 @@ pub enum Action {
         group: u32,
         back: u64,
     },
-    /// A base so far from the last entry; of that entry's term if it exists and the base is to keep what is behind it.
+    /// Sets the log base to the last index plus `offset`. If `keep` is set and an entry exists
+    /// there, the base takes that entry's term, so the later entries are kept.
     Rebase {
         group: u32,
         offset: i64,
         keep: bool,
     },
-    /// The group goes, and may begin anew.
+    /// Removes the group from the WAL. Later actions may create it again.
     Forget {
         group: u32,
     },
@@ -47,21 +49,21 @@ pub enum Action {
         count: u8,
     },
     Settle,
-    /// Closes and opens.
+    /// Closes the WAL cleanly and reopens it.
     Reopen,
-    /// The process ends; the machine goes on.
+    /// Kills the process. The machine keeps running, so unsynced writes survive.
     Kill,
-    /// The machine ends: what was not synced may be lost or torn.
+    /// Cuts the power. Unsynced writes may be lost or torn.
     PowerLoss {
         seed: u64,
     },
 }
 
-/// SplitMix64: the same actions from the same seed.
+/// A SplitMix64 generator. The same seed produces the same actions.
 pub struct Random(pub u64);
 
 impl Random {
-    /// 0 <= result < `bound`.
+    /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -70,7 +72,7 @@ impl Random {
         (mixed ^ (mixed >> 31)) % bound
     }
 
-    /// The same, and now and then a base.
+    /// Like `action`, but occasionally returns a `Rebase`.
     pub fn action_or_base(&mut self) -> Action {
         if self.below(8) > 0 {
             return self.action();
@@ -82,7 +84,7 @@ impl Random {
         }
     }
 
-    /// The same, and now and then a group that goes.
+    /// Like `action_or_rebase`, but occasionally returns a `Forget`.
     pub fn action_or_end(&mut self) -> Action {
         if self.below(12) > 0 {
             return self.action_or_base();
@@ -92,7 +94,7 @@ impl Random {
         }
     }
 
-    /// An action that leaves the log open.
+    /// Returns a random action that leaves the WAL open.
     pub fn action(&mut self) -> Action {
         let group = 1 + self.below(3) as u32;
         match self.below(16) {

@@ -1,4 +1,5 @@
-//! Batches, records, reads and scans for tests, encoded as a client encodes them; replies are in `replies.rs`.
+//! Builds command batches, records, reads and scans, encoded as a client encodes them. `replies.rs`
+//! decodes the responses.
 
 use eraft_core::command::{flag, kind, push_batch};
 use eraft_core::generated::command::eraft::command as fbs;
@@ -7,13 +8,14 @@ use flatbuffers::FlatBufferBuilder;
 
 pub use super::replies::*;
 
-/// Log time of the record before the first.
+/// The log time at index 0. Each record advances it by one millisecond.
 pub const TIME: u64 = 1_000;
 pub const GROUP: u32 = 1;
-/// Of every session that says no other.
+/// The default session secret.
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
 
-/// A `CommandBatch` in the making. Knows no rules: what it builds may be refused.
+/// A builder for a `CommandBatch`. It does not validate, so it can build batches that the store
+/// rejects.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     pub session: u64,
@@ -104,7 +106,7 @@ impl Batch {
         self.command(kind::DELETE_RANGE, flags, 0, first, end, limit)
     }
 
-    /// The parts follow.
+    /// Starts a transaction. The next `parts` commands are its conditions and operations.
     pub fn transact(self, parts: u16) -> Batch {
         self.command(kind::TRANSACT, 0, parts, b"", b"", 0)
     }
@@ -143,7 +145,7 @@ impl Batch {
         builder.finished_data().to_vec()
     }
 
-    /// Commands that take a revision.
+    /// Returns the number of revisions that the batch uses. A transaction uses one.
     pub fn count(&self) -> u32 {
         let mut parts = 0;
         let mut count = 0;
@@ -159,7 +161,7 @@ impl Batch {
     }
 }
 
-/// Makes the records of a group, one after the other.
+/// Builds consecutive log records for one group.
 #[derive(Clone, Copy)]
 pub struct Log {
     pub group: u32,
@@ -180,7 +182,7 @@ impl Default for Log {
 }
 
 impl Log {
-    /// The next record, with these batches.
+    /// Builds the next record from `batches`.
     pub fn record(&mut self, batches: &[Batch]) -> Vec<u8> {
         let mut payload = Vec::new();
         for batch in batches {
@@ -190,7 +192,7 @@ impl Log {
         self.seal(KIND_COMMANDS, &payload, count)
     }
 
-    /// The next record, whatever it is.
+    /// Builds the next record from an arbitrary kind and payload.
     pub fn seal(&mut self, kind: u8, payload: &[u8], count: u32) -> Vec<u8> {
         self.index += 1;
         let header = Header {
@@ -207,9 +209,9 @@ impl Log {
     }
 }
 
-/// The records in `bytes`.
+/// Iterates over the records in `bytes`. Panics if one is invalid.
 pub fn views(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
-    record::records(bytes).map(|record| record.expect("a sealed record"))
+    record::records(bytes).map(|record| record.expect("a valid record"))
 }
 
 pub fn read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
@@ -228,7 +230,7 @@ pub fn read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
     builder.finished_data().to_vec()
 }
 
-/// A `ScanRequest`; every key, forwards, unless changed.
+/// A builder for a scan request. By default it scans all keys in ascending order.
 #[derive(Clone, Debug)]
 pub struct Scan {
     pub first: Vec<u8>,

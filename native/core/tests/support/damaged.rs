@@ -1,4 +1,5 @@
-//! A log with a past, damaged anywhere: what opening it may say, and what it must leave alone.
+//! Corrupts a WAL with a known history, and checks what recovery reports and which files it
+//! preserves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,13 +22,14 @@ pub fn small(salt: u64, repair: &[u32]) -> WalOptions {
     }
 }
 
-/// A log, and all that it has been: after each record and each submission.
+/// A WAL's disk, together with a model of its contents after each record and each submission.
 pub struct Lived {
     pub fs: MemoryFileSystem,
     pub history: Vec<Model>,
-    /// Entries up to these were truncated.
+    /// The index up to which each group's log was truncated.
     pub wanted: BTreeMap<u32, u64>,
-    /// Some were written again. If that is behind the damage, a group may have lost them, and then has none.
+    /// True if some records were rewritten to a later segment. If the copies lie after the
+    /// corruption, a group may have lost them, and then it has no entries.
     pub moved: bool,
 }
 
@@ -53,7 +55,7 @@ pub fn vote(state: HardState) -> (u64, u64) {
     (state.term, state.vote)
 }
 
-/// The records that stand before the damage.
+/// Returns the records that precede the corruption.
 pub fn readable(damaged: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     let frames = durable_frames(damaged, Path::new(DIR)).unwrap();
     let files = files(damaged);
@@ -68,8 +70,9 @@ pub fn readable(damaged: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     found
 }
 
-/// Whether a group is what it was at `model`, but for the vote; or begins behind what was truncated since, with nothing in it: then
-/// the rest had moved, and some of it stands nowhere in `readable`.
+/// Returns true if the recovered group equals `model`, ignoring the vote. Also accepts an empty log
+/// that starts within the range that was truncated later, provided that any remaining entries were
+/// rewritten and at least one of them is not in `readable`.
 fn is_left(
     log: &Lived,
     readable: &BTreeSet<Vec<u8>>,
@@ -97,8 +100,9 @@ fn is_left(
         })
 }
 
-/// Checks what was recovered of a damaged disk, of which so much was `readable`, against all that the log has been. `None`: nothing was
-/// lost.
+/// Checks the state recovered from a corrupted disk against the WAL's history. `readable` holds the
+/// records before the corruption. Returns `None` if nothing was lost, and otherwise whether
+/// recovery knows the extent of the loss for every group.
 pub fn check(
     log: &Lived,
     readable: &BTreeSet<Vec<u8>>,
@@ -119,12 +123,12 @@ pub fn check(
             .iter()
             .all(|state| is_left(log, readable, wal, state, group(state)))
     });
-    let moment = moment.unwrap_or_else(|| panic!("{what}: never was so: {states:?}"));
+    let moment = moment.unwrap_or_else(|| panic!("{what}: the recovered state matches no past state: {states:?}"));
     let mut all_known = true;
     for number in GROUPS {
         let state = states.iter().find(|state| state.group == number);
-        let state = state.unwrap_or_else(|| panic!("{what}: nothing is said of group {number}"));
-        let damage = state.damage.as_ref().expect("all groups are damaged");
+        let state = state.unwrap_or_else(|| panic!("{what}: no state was recovered for group {number}"));
+        let damage = state.damage.as_ref().expect("every group is marked as corrupted");
         let at = |model: &Model| model.groups.get(&number).cloned().unwrap_or_default();
         let (then, now) = (at(moment).hard_state, at(log.now()).hard_state);
         let found = vote(state.hard_state);
@@ -149,7 +153,7 @@ pub fn check(
     Some(all_known)
 }
 
-/// Every file is where it was, or set aside as it was.
+/// Asserts that every segment is unchanged, either in place or renamed to a `.damaged` file.
 pub fn nothing_is_destroyed(
     before: &BTreeMap<String, Vec<u8>>,
     after: &MemoryFileSystem,
@@ -174,7 +178,9 @@ pub fn without_damage(states: &[GroupState]) -> Vec<GroupState> {
     states
 }
 
-/// Refuses, or opens whole; repaired, it stays damaged until it is said to be repaired. See `check`.
+/// Checks that a normal open either recovers everything or fails without changing any file. After a
+/// failure, checks that an open in repair mode reports the corruption until `set_repaired` is
+/// called. Returns the result of `check_recovery`.
 pub fn repair(log: &Lived, damaged: &MemoryFileSystem, what: &str) -> Option<bool> {
     let before = files(damaged);
     let readable = readable(damaged);
@@ -190,10 +196,10 @@ pub fn repair(log: &Lived, damaged: &MemoryFileSystem, what: &str) -> Option<boo
     let (wal, states) =
         open_with(&fs, small(79, &GROUPS)).unwrap_or_else(|e| panic!("{what}: {e}"));
     let known = check(log, &readable, (&wal, &states), what);
-    assert!(known.is_some(), "{what}: not a word of the damage");
+    assert!(known.is_some(), "{what}: the corruption was not reported");
     nothing_is_destroyed(&before, &fs, what);
     drop(wal);
-    // The power fails, and nobody asks for a repair any more: it is as it was found.
+    // After a power loss, an open without the repair option reports the same state.
     let fs = fs.crash(1);
     let (wal, again) = open_with(&fs, small(80, &[])).unwrap_or_else(|e| panic!("{what}: {e}"));
     assert_eq!(again, states, "{what}");
@@ -231,7 +237,8 @@ pub fn logs_of(fs: &MemoryFileSystem) -> Vec<(String, usize)> {
     logs.map(|(name, bytes)| (name, bytes.len())).collect()
 }
 
-/// Flips a bit of every byte in turn. Returns how often nothing was lost (None), and how often it was known what was.
+/// Flips one bit in each byte, one byte at a time. Returns how often `check_repair` produced each
+/// result.
 pub fn flip_every_byte(log: &Lived) -> BTreeMap<Option<bool>, u32> {
     let mut counts: BTreeMap<Option<bool>, u32> = BTreeMap::new();
     for (name, length) in logs_of(&log.fs) {

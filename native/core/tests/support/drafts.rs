@@ -1,4 +1,4 @@
-//! Random batches of every command, and scans.
+//! Proptest strategies for scans and for batches with every kind of command.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,8 @@ use super::batches::{Batch, Scan};
 #[derive(Clone, Debug)]
 pub enum Draft {
     Register,
-    /// Of the session that was registered as this one; `ahead`: 0 is its next batch, less a duplicate, more a gap.
+    /// A batch of commands. `session` selects one of the registered sessions. `sequence_offset` is
+    /// 0 for the session's next batch, negative for a duplicate and positive for a gap.
     Of {
         session: Option<usize>,
         ahead: i64,
@@ -16,7 +17,7 @@ pub enum Draft {
     },
 }
 
-/// Appends one command to a batch.
+/// One command of a batch.
 #[derive(Clone, Debug)]
 pub enum Piece {
     Put(Vec<u8>, Vec<u8>, bool),
@@ -132,5 +133,5 @@ pub fn add(batch: Batch, piece: &Piece) -> Batch {
     }
 }
 
-/// Numbers, and what is none.
+/// Values that are valid integers, and values that are not.
 const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];

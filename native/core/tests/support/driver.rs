@@ -1,7 +1,8 @@
-//! Drives a log through actions, kills it, and checks that what comes back is what had to.
+//! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
 //!
-//! Acknowledged ⊆ recovered, and recovered is a prefix of what was submitted, record by record. Votes may be ahead of
-//! the prefix: they overtake queued records.
+//! The recovered state must contain everything that was acknowledged, and must be a
+//! record-by-record prefix of what was submitted. Votes may be newer than that prefix, because they
+//! overtake queued records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,12 +18,13 @@ use super::logs::{self, Model};
 pub struct Driver {
     pub fs: MemoryFileSystem,
     pub wal: Option<Wal>,
-    /// What the log may hold: after what is acknowledged, one more for each record or batch submitted.
+    /// The states that recovery may produce: the acknowledged state, then one for each record or
+    /// batch submitted since.
     history: VecDeque<Model>,
-    /// (ticket, its place in the history), of those not yet acknowledged.
+    /// The WAL sequence number and the position in `history` of each unacknowledged submission.
     tickets: VecDeque<(u64, usize)>,
     vote_tickets: VecDeque<(u64, usize)>,
-    /// Place in the history whose votes are acknowledged.
+    /// The last position in `history` whose votes are acknowledged.
     votes: usize,
     wanted: BTreeMap<u32, u64>,
     salt: u64,
@@ -42,7 +44,8 @@ impl Driver {
         }
     }
 
-    /// Opens, and checks what was found. Errors are those of the log.
+    /// Opens the WAL and checks the recovered state. Returns the WAL's error if it cannot be
+    /// opened.
     pub fn open(&mut self) -> Result<(), WalError> {
         self.salt += 1;
         let (wal, states) = logs::open(&self.fs, self.salt)?;
@@ -53,7 +56,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The model that was recovered; panics if none could be.
+    /// Returns the model that matches the recovered state. Panics if there is none.
     fn find(&self, wal: &Wal, states: &[GroupState]) -> Model {
         let mut reasons = Vec::new();
         for state in states {
@@ -62,7 +65,7 @@ impl Driver {
             let wanted = wanted.max(floors.max()).unwrap_or(0);
             assert!(
                 state.compacted_index <= wanted,
-                "{state:?}, but {wanted} was truncated"
+                "{state:?}, but the log was truncated only up to {wanted}"
             );
         }
         for (place, model) in self.history.iter().enumerate() {
@@ -73,7 +76,7 @@ impl Driver {
             let mut ahead = self.history.iter().skip(place.max(self.votes));
             let votes = ahead
                 .find(|model| model.has_votes(states))
-                .expect("votes went back");
+                .expect("the recovered votes are not older than the acknowledged ones");
             let mut model = model.clone();
             for (group, state) in &votes.groups {
                 let HardState { term, vote, .. } = state.hard_state;
@@ -82,20 +85,21 @@ impl Driver {
             }
             return model;
         }
-        panic!("recovered what was never there, or lost what was acknowledged: {reasons:#?}");
+        panic!("recovered data that was never submitted, or lost acknowledged data: {reasons:#?}");
     }
 
     fn now(&self) -> &Model {
-        self.history.back().expect("never empty")
+        self.history.back().expect("the history is never empty")
     }
 
-    /// Index of the last entry known to be durable.
+    /// Returns the index of the last entry known to be durable.
     fn durable_last(&self, group: u32) -> u64 {
         let lasts = self.history.iter().map(|model| model.last(group));
-        lasts.min().expect("never empty")
+        lasts.min().expect("the history is never empty")
     }
 
-    /// Forgets models that the log can no longer come back with.
+    /// Drops the models that precede the acknowledged state, because recovery must no longer
+    /// produce them.
     fn acknowledge(&mut self) {
         let wal = self.wal.as_ref().expect("open");
         let mut gone = 0;
@@ -118,7 +122,8 @@ impl Driver {
         }
     }
 
-    /// What is read while the log is open, from disk where it left memory, is what was submitted last.
+    /// Checks that reads from the open WAL return the latest submitted records, also those that
+    /// were evicted from memory.
     fn check_reads(&self) {
         let wal = self.wal.as_ref().expect("open");
         if wal.failure().is_some() {
@@ -186,14 +191,15 @@ impl Driver {
         logs::hard_state(group, term, 1 + term % 3, commit)
     }
 
-    /// Opens, and acts until the log fails.
+    /// Opens the WAL and performs the actions, stopping at the first failure.
     pub fn run(&mut self, actions: &[Action]) {
         if self.open().is_ok() {
             let _ = actions.iter().try_for_each(|action| self.act(action));
         }
     }
 
-    /// What the log answers. After an error call `open` again, or stop.
+    /// Performs one action and returns the WAL's error, if any. After an error, call `open` again
+    /// or stop.
     pub fn act(&mut self, action: &Action) -> Result<(), WalError> {
         match *action {
             Action::Append {
@@ -253,25 +259,27 @@ impl Driver {
             .map_or(Ok(()), Err)
     }
 
-    /// What was acknowledged until now must be on `fs`.
+    /// Reopens the WAL on `fs`, which must contain everything acknowledged so far.
     pub fn restart(&mut self, fs: MemoryFileSystem) -> Result<(), WalError> {
         self.wal = None;
         self.fs = fs;
         self.open()
     }
 
-    /// The machine ends, comes back, ends while it recovers, and comes back twice. What one recovery has told stays true.
+    /// Cuts the power, cuts it again during recovery, and then recovers twice. The last recovery
+    /// must not lose anything that the one before it reported.
     pub fn crash_while_recovering(&mut self, seed: u64) {
         let fs = self.fs.crash(seed);
         fs.fail_at(1 + seed % 40, Fault::PowerLoss);
         let _ = logs::open(&fs, seed | 1 << 40);
         self.restart(fs.crash(seed + 1))
-            .expect("the second recovery is undisturbed");
+            .expect("the second recovery succeeds");
         self.restart(self.fs.crash(seed + 2))
-            .expect("and so is the third");
+            .expect("the third recovery succeeds");
     }
 
-    /// Entries are replaced only above what is truncated, by those of a new term.
+    /// Replaces a suffix of the log with entries of a new term. Truncated and committed entries are
+    /// never replaced.
     fn replace(&mut self, group: u32, back: u64, count: u64) -> Result<(), WalError> {
         let wanted = self.wanted.get(&group).copied().unwrap_or(0);
         let commit = self.hard_state(group).commit;
@@ -291,7 +299,8 @@ impl Driver {
         let base = match held.filter(|_| keep) {
             Some(held) => held,
             None => {
-                // Of a newer term than anything that is held: another log.
+                // A term newer than that of every stored entry makes the base conflict with the
+                // log.
                 let index = index.max(floor.max(self.hard_state(group).commit) + 1);
                 self.submit(self.vote(group))?;
                 let term = self.term(group);
@@ -322,7 +331,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Others go on meanwhile; nothing is taken for the group before it is gone.
+    /// Removes the group while another group keeps writing. Waits until the removal is durable,
+    /// because the WAL accepts no submissions for the group before then.
     fn forget(&mut self, group: u32) -> Result<(), WalError> {
         let mut model = self.now().clone();
         model.groups.remove(&group);
@@ -358,7 +368,8 @@ impl Driver {
     }
 }
 
-/// Lives once for each operation that lives can have, each time with a disk whose power fails at that one.
+/// Runs `scenario` once for each disk operation in `1..=operations`, on a disk that loses power at
+/// that operation.
 pub fn power_loss_at_every_operation(operations: u64, live: impl Fn(&mut Driver, u64)) {
     for operation in 1..=operations {
         let fs = MemoryFileSystem::new();

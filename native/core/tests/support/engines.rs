@@ -1,4 +1,4 @@
-//! An engine on an in-memory disk, and what a host does with it, for tests.
+//! Helpers that open a storage engine on an in-memory disk and use it as the multi-Raft layer does.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -16,7 +16,8 @@ use super::waiting::HANG_TIMEOUT;
 
 pub const MIB: usize = 1 << 20;
 
-/// Small sizes; stepped; on an in-memory disk if it has a name, else in `dir`.
+/// Returns options with small sizes for an engine that is stepped manually. `memory` names an
+/// in-memory disk; without it the engine uses `dir` on the real file system.
 pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
@@ -48,7 +49,7 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     }
 }
 
-/// A name that no other test of this process uses.
+/// Returns a disk name that is unique within this process.
 pub fn disk_name(test: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("{test}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
@@ -62,10 +63,10 @@ pub fn open(options: Options) -> Result<Attachment, EngineError> {
     Attachment::new(Engine::open(options)?, None)
 }
 
-/// The code of an error that must be one.
+/// Returns the error code of `outcome`. Panics if it is `Ok`.
 pub fn refusal<T>(outcome: Result<T, EngineError>) -> ErrorCode {
     match outcome {
-        Ok(_) => panic!("not refused"),
+        Ok(_) => panic!("expected an error"),
         Err(error) => error.code,
     }
 }
@@ -80,7 +81,7 @@ pub fn hard_state(term: u64, vote: u64, commit: u64) -> Vec<(u32, HardState)> {
     vec![(GROUP, HardState { term, vote, commit })]
 }
 
-/// Submits the next record of `log` with these batches; returns its ticket and index.
+/// Submits `batches` as the next record of `log`. Returns its WAL sequence number and log index.
 pub fn submit(
     held: &Attachment,
     log: &mut Log,
@@ -90,7 +91,7 @@ pub fn submit(
     Ok((held.submit(&record, Vec::new())?, log.index))
 }
 
-/// Steps until idle.
+/// Steps the engine until it has no work left.
 pub fn settle(held: &Attachment) {
     while held.step().expect("an open engine") {}
 }
@@ -102,11 +103,11 @@ pub fn put(key: u64, value: u64) -> Batch {
     )
 }
 
-/// All results that wait: (index, group, replies).
+/// Takes all queued apply results, as (index, group, replies).
 pub fn take_results(held: &Attachment) -> Vec<(u64, u32, Vec<Reply>)> {
     let mut room = vec![0; 4 * MIB];
     let taken = held.results(&mut room);
-    assert!(taken >= 0, "4 MiB of room are too few");
+    assert!(taken >= 0, "the results do not fit into 4 MiB");
     let mut slab = &room[..taken as usize];
     let mut found = Vec::new();
     while !slab.is_empty() {
@@ -127,11 +128,11 @@ pub fn take_results(held: &Attachment) -> Vec<(u64, u32, Vec<Reply>)> {
     found
 }
 
-/// All answers that wait: (tag, status, bytes).
+/// Takes all queued responses, as (tag, status, bytes).
 pub fn take_answers(held: &Attachment) -> Vec<(u32, u32, Vec<u8>)> {
     let mut room = vec![0; 4 * MIB];
     let taken = held.answers(&mut room);
-    assert!(taken >= 0, "4 MiB of room are too few");
+    assert!(taken >= 0, "the responses do not fit into 4 MiB");
     let mut slab = &room[..taken as usize];
     let mut found = Vec::new();
     while !slab.is_empty() {
@@ -144,7 +145,7 @@ pub fn take_answers(held: &Attachment) -> Vec<(u32, u32, Vec<u8>)> {
     found
 }
 
-/// { length, tag, bytes, padding }, as `read` takes it.
+/// Frames a request for `read`: length, tag, bytes, padding.
 pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
     let mut framed = Vec::new();
     framed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
@@ -154,14 +155,14 @@ pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
     framed
 }
 
-/// Reads keys from memory; panics if they are not there.
+/// Reads keys from memory. Panics if the read would need the disk.
 pub fn read(held: &Attachment, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
     let mut room = vec![0; MIB];
     let outcome = held.read(GROUP, &frame(9, &read_batch(keys, false)), &mut room);
     let Ok(ReadOutcome::Written(bytes)) = outcome else {
-        panic!("the read needs more room: {outcome:?}")
+        panic!("the read needs a larger buffer: {outcome:?}")
     };
-    assert!(bytes > 0, "not in memory");
+    assert!(bytes > 0, "the keys are not cached");
     let length = u32::from_le_bytes(room[..4].try_into().unwrap()) as usize;
     assert_eq!(u32::from_le_bytes(room[4..8].try_into().unwrap()), 9);
     read_result(&room[8..8 + length])
@@ -172,7 +173,7 @@ pub fn value(held: &Attachment, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// A clean end: flushed, marked, let go.
+/// Shuts the engine down cleanly: flushes, marks the shutdown and releases the directory.
 pub fn close(held: Attachment) {
     held.engine().close(true);
 }
@@ -184,7 +185,7 @@ pub fn threaded(name: &str) -> Options {
     }
 }
 
-/// A notify that sends, and what it sends to.
+/// Returns a notification callback, and a channel that receives one message per call.
 pub fn signal() -> (Notify, Receiver<()>) {
     let (send, receive) = channel();
     let send = Mutex::new(send);
@@ -194,7 +195,8 @@ pub fn signal() -> (Notify, Receiver<()>) {
     (Box::new(notify), receive)
 }
 
-/// Waits, woken by calls alone, until `done`. The limit only ends a test that hangs.
+/// Waits until `done` returns true, checking only after a notification, so a missing notification
+/// fails the test.
 pub fn wait(held: &Attachment, calls: &Receiver<()>, done: impl Fn() -> bool) {
     loop {
         held.poll();
@@ -203,6 +205,6 @@ pub fn wait(held: &Attachment, calls: &Receiver<()>, done: impl Fn() -> bool) {
         }
         calls
             .recv_timeout(HANG_TIMEOUT)
-            .expect("no call although something was to come");
+            .expect("a notification before the timeout");
     }
 }

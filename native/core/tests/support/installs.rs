@@ -1,4 +1,5 @@
-//! A leader with a snapshot to give, and a follower that gets it.
+//! Fixtures for snapshot installation: a leader that creates a snapshot, and a follower that
+//! receives it.
 
 use eraft_core::engine::{Attachment, Options, SnapshotInfo};
 
@@ -6,7 +7,7 @@ use super::batches::{self, Batch, GROUP, Log};
 use super::engines::*;
 use super::snapshots::*;
 
-/// Submits and applies; returns the replies.
+/// Submits and applies one record, and returns its replies.
 pub fn write(held: &Attachment, log: &mut Log, batches: &[Batch]) -> Vec<batches::Reply> {
     let (_, index) = submit(held, log, batches).unwrap();
     settle(held);
@@ -15,7 +16,8 @@ pub fn write(held: &Attachment, log: &mut Log, batches: &[Batch]) -> Vec<batches
     take_results(held).pop().expect("applied").2
 }
 
-/// A leader with twenty entries, keys 0 to 19, and a session that has sent two batches.
+/// Returns a leader with 20 applied entries: puts of keys 0 to 16, and a session that has sent two
+/// batches.
 pub fn leader(name: &str) -> (Attachment, Log) {
     let held = open(memory(name)).unwrap();
     let mut log = Log {
@@ -47,7 +49,8 @@ pub fn second(name: &str) -> Options {
     }
 }
 
-/// A follower that has gone its own way for `entries` entries: other keys, an own session.
+/// Returns a follower with `entries` applied entries that differ from the leader's: other keys, and
+/// its own session.
 pub fn follower(name: &str, entries: u64, term: u64) -> (Attachment, Log) {
     let held = open(second(name)).unwrap();
     let mut log = Log {

@@ -1,4 +1,5 @@
-//! For tests of what lasts for a time. Each record of these logs is a millisecond later than the one before it.
+//! Helpers for tests of expiry, locks and watches. Each record advances the log time by one
+//! millisecond.
 
 use eraft_core::command::{kind, parse_batch};
 use eraft_core::generated::command::eraft::command as fbs;
@@ -13,7 +14,8 @@ impl Batch {
         self.command(kind::PUT, 0, 0, key, value, ms)
     }
 
-    /// touch, expire, keep.
+    /// Adds a command that has a key and a number but no value, such as `TOUCH`, `EXPIRE` or
+    /// `RETAIN_CHANGES`.
     pub fn on(self, kind: u8, key: &[u8], number: i64) -> Batch {
         self.command(kind, 0, 0, key, b"", number)
     }
@@ -29,7 +31,8 @@ impl Shards {
         self.catch_up(group);
     }
 
-    /// Does what a leader does until nothing is due. Returns how many timers were.
+    /// Applies expiry commands, as a leader would, until no timer is due. Returns the number of
+    /// timers that were due.
     pub fn sweep(&mut self, group: u32) -> usize {
         let (time, mut count) = (self.store().applied(group).time, 0);
         while self.store().due_at(group).is_some_and(|due| due <= time) {
@@ -47,14 +50,14 @@ impl Shards {
         count
     }
 
-    /// Where the history ends, which is kept from now on.
+    /// Starts retaining the change log, and returns its current end position.
     pub fn keep(&mut self, group: u32, key: &[u8]) -> u64 {
         let reply = self.one(group, Batch::new().on(kind::KEEP, key, 0));
         reply.rows[0].entry.as_ref().unwrap().revision
     }
 }
 
-/// Of all keys and kinds.
+/// Reads the change log for all keys and all kinds of change.
 #[derive(Clone, Default)]
 pub struct Watcher {
     pub position: u64,
@@ -62,7 +65,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// The next page: "kind key=value".
+    /// Returns the next page of changes, each formatted as "kind key=value".
     pub fn next(
         &mut self,
         store: &Store,

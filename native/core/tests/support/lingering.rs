@@ -1,4 +1,5 @@
-//! A disk on which a removed file takes space as long as it is open, as it does on a real one.
+//! An in-memory file system on which a removed file occupies space until it is closed, as on a real
+//! disk.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -16,9 +17,9 @@ pub struct Lingering {
 
 #[derive(Default)]
 struct Files {
-    /// That are open, by name.
+    /// The open files, by path.
     open: BTreeMap<PathBuf, Weak<dyn File>>,
-    /// That were open when their name was removed.
+    /// Files that were still open when they were removed.
     removed: Vec<Weak<dyn File>>,
 }
 
@@ -31,7 +32,7 @@ impl Lingering {
         }
     }
 
-    /// What files without a name take.
+    /// Returns the total size of the files that are removed but still open.
     pub fn lingering(&self) -> u64 {
         let files = self.files.lock().unwrap();
         let open = files.removed.iter().filter_map(Weak::upgrade);

@@ -1,4 +1,5 @@
-//! What the log's tests share: a small log in memory, records, and a plain model of what must come back.
+//! Shared by the WAL tests: a small in-memory WAL, record builders, and a reference model of the
+//! WAL's contents.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +12,7 @@ use eraft_core::wal::{Base, Batch, GroupState, HardState, Wal, WalError, WalOpti
 pub const DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 
-/// Small segments, stepped.
+/// Returns options with small segments for a WAL that is stepped manually.
 pub fn options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
@@ -44,7 +45,7 @@ pub fn open(fs: &MemoryFileSystem, salt: u64) -> Result<(Wal, Vec<GroupState>), 
     open_with(fs, options(salt))
 }
 
-/// The record that these tests put at (group, index, term): its payload follows from them.
+/// Builds a record whose payload is derived from its group, index and term.
 pub fn entry(group: u32, index: u64, term: u64, payload_bytes: usize) -> Vec<u8> {
     let payload: Vec<u8> = (0..payload_bytes as u64)
         .map(|i| (i ^ index ^ term << 3 ^ u64::from(group)) as u8)
@@ -82,12 +83,13 @@ pub fn hard_state(group: u32, term: u64, vote: u64, commit: u64) -> Batch {
     }
 }
 
-/// Steps until there is nothing to do.
+/// Steps the WAL until it has no work left.
 pub fn settle(wal: &Wal) {
     while wal.step() {}
 }
 
-/// Steps until all is durable, leaving idle work (marks, spares) undone where possible.
+/// Steps the WAL only until `seq` is durable. Idle work (sync marks, preallocated segments) stays
+/// undone where possible.
 pub fn step_until_durable(wal: &Wal, ticket: u64) {
     while wal.durable() < ticket {
         assert!(
@@ -99,7 +101,7 @@ pub fn step_until_durable(wal: &Wal, ticket: u64) {
     }
 }
 
-/// Every log file of a disk, by name.
+/// Returns the contents of every file in the WAL directory, by name.
 pub fn files(fs: &MemoryFileSystem) -> BTreeMap<String, Vec<u8>> {
     let names = fs.list(Path::new(DIR)).unwrap();
     let read = |name: &String| eraft_core::sys::read_file(fs, &Path::new(DIR).join(name)).unwrap();
@@ -109,20 +111,20 @@ pub fn files(fs: &MemoryFileSystem) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-/// What a group must hold.
+/// The expected state of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelGroup {
-    /// From index 1 on; those that a base has dropped are empty.
+    /// The entries from index 1. Entries that a rebase discarded are empty.
     pub entries: Vec<Arc<[u8]>>,
-    /// The last base that has dropped entries.
+    /// The last base that discarded the log.
     pub base: Base,
-    /// Index of the last base.
+    /// The index of the last base.
     pub floor: u64,
     pub hard_state: HardState,
     pub conf: Option<(u64, Vec<u8>)>,
 }
 
-/// The plain model: what a log that never fails would hold.
+/// The reference model: the contents of a WAL that never fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Model {
     pub groups: BTreeMap<u32, ModelGroup>,
@@ -152,7 +154,7 @@ impl Model {
         }
     }
 
-    /// What `Wal::rebase` does.
+    /// Models `Wal::rebase`.
     pub fn rebase(&mut self, group: u32, base: Base, conf: Option<(u64, Vec<u8>)>) {
         let group = self.groups.entry(group).or_default();
         let keeps = group
@@ -180,7 +182,7 @@ impl Model {
             .map_or(0, |group| group.entries.len() as u64)
     }
 
-    /// True if `states` have exactly the votes of this.
+    /// Returns true if `states` have exactly the terms and votes of this model.
     pub fn has_votes(&self, states: &[GroupState]) -> bool {
         let vote = |state: HardState| (state.term, state.vote);
         let found = |group: &u32| {
@@ -196,7 +198,8 @@ impl Model {
                 .all(|state| known(state) || vote(state.hard_state) == (0, 0))
     }
 
-    /// Whether the open log `wal`, recovered as `states`, holds exactly this; votes and truncated entries aside.
+    /// Checks that `wal`, recovered as `states`, holds exactly this model. Votes and truncated
+    /// entries are ignored.
     pub fn matches(&self, wal: &Wal, states: &[GroupState]) -> Result<(), String> {
         for state in states {
             let empty = ModelGroup::default();
@@ -216,7 +219,7 @@ impl Model {
 }
 
 impl ModelGroup {
-    /// What an entry leaves behind.
+    /// Returns the log position after the entry at `index`, or `None` if the entry is absent.
     pub fn facts(&self, index: u64) -> Option<Base> {
         if index == self.base.index {
             return Some(self.base).filter(|base| base.index > 0);
@@ -234,11 +237,11 @@ impl ModelGroup {
     fn matches(&self, wal: &Wal, state: &GroupState) -> Result<(), String> {
         let wrong = |what: &str| Err(format!("{what}: {state:?}"));
         if state.hard_state.commit != self.hard_state.commit || state.conf != self.conf {
-            return wrong("commit or configuration");
+            return wrong("wrong commit index or configuration");
         }
         if state.last_index != self.entries.len() as u64 || state.compacted_index > state.last_index
         {
-            return wrong("last index");
+            return wrong("wrong last index");
         }
         if state.compacted_index < self.floor {
             return wrong("the log begins before its base");
@@ -246,22 +249,22 @@ impl ModelGroup {
         let kept = &self.entries[state.compacted_index as usize..];
         let sizes: Vec<u32> = kept.iter().map(|entry| entry.len() as u32).collect();
         if state.sizes != sizes || state.term_runs != term_runs(kept, state.compacted_index + 1) {
-            return wrong("sizes or terms");
+            return wrong("wrong sizes or terms");
         }
         let last = self.facts(state.last_index).unwrap_or_default();
         let facts = (last.time, last.next_revision);
-        // Of an entry that a base has dropped only the base's own term is known.
+        // After a rebase has discarded the log, only the term of the base itself is known.
         let term = self.facts(state.compacted_index).map(|facts| facts.term);
         if facts != (state.last_time, state.next_revision)
             || term.unwrap_or_default() != state.compacted_term
         {
-            return wrong("time, revision or compacted term");
+            return wrong("wrong time, revision or compacted term");
         }
         if !kept.is_empty() {
             let read = wal.read(state.group, state.compacted_index + 1, u64::MAX, usize::MAX);
             if read.as_deref() != Ok(&kept.concat()[..]) {
                 return wrong(&format!(
-                    "what can be read is {:?}",
+                    "read returned other records, of length {:?}",
                     read.map(|bytes| bytes.len())
                 ));
             }

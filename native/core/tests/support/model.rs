@@ -1,4 +1,5 @@
-//! The state machine as one would write it without caring for speed: what the store is compared with.
+//! A simple, unoptimized implementation of the state machine. The tests use it as the oracle for
+//! the store.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,7 +26,7 @@ pub struct ModelSession {
     replies: BTreeMap<u64, Reply>,
 }
 
-/// One header with its bytes.
+/// A decoded command.
 struct Command {
     kind: u8,
     flags: u8,
@@ -36,7 +37,7 @@ struct Command {
 }
 
 impl Model {
-    pub fn batch(&mut self, batch: &Batch, revision: u64) -> Reply {
+    pub fn apply_batch(&mut self, batch: &Batch, revision: u64) -> Reply {
         let plain = Reply {
             status: 0,
             first_revision: revision,
@@ -56,7 +57,7 @@ impl Model {
         }
         if batch.session == 0 {
             return Reply {
-                rows: self.commands(batch, revision),
+                rows: self.execute_commands(batch, revision),
                 ..plain
             };
         }
@@ -79,7 +80,7 @@ impl Model {
         }
         let reply = Reply {
             last_sequence: batch.sequence,
-            rows: self.commands(batch, revision),
+            rows: self.execute_commands(batch, revision),
             ..plain
         };
         let session = self.sessions.get_mut(&batch.session).unwrap();
@@ -108,8 +109,9 @@ impl Model {
         );
     }
 
-    /// The rows of a batch; none when all that succeeded is a put or a delete.
-    fn commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<Row> {
+    /// Executes the batch and returns its command results. A batch of only plain puts and deletes
+    /// has none.
+    fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<Row> {
         let commands = decode(batch);
         let mut rows = Vec::new();
         let mut revision = first_revision;
@@ -194,7 +196,7 @@ impl Model {
     }
 }
 
-/// The keys from `first` to before `end`; empty: no bound.
+/// Returns the keys in `first..end`. An empty `end` means no upper bound.
 pub fn range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
     let from_first = entries.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
     from_first

@@ -1,8 +1,8 @@
-//! What the store answers, decoded: results of batches, of reads and of scans.
+//! Decodes the store's responses to batches, reads and scans.
 
 use eraft_core::generated::command::eraft::command as fbs;
 
-/// What a `ResultBatch` says.
+/// A decoded `ResultBatch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u8,
@@ -12,7 +12,7 @@ pub struct Reply {
     pub rows: Vec<Row>,
 }
 
-/// What a `CommandResult` says.
+/// The decoded result of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Row {
     pub status: u8,
@@ -26,7 +26,7 @@ pub struct Row {
 pub struct Entry {
     pub key: Vec<u8>,
     pub revision: u64,
-    /// None: left out.
+    /// `None` if the value was omitted from the response.
     pub value: Option<Vec<u8>>,
 }
 
@@ -72,7 +72,7 @@ pub fn reply(bytes: &[u8]) -> Reply {
         .flatten()
         .map(|row| row_of(row, &mut data))
         .collect();
-    assert!(data.is_empty(), "data that belongs to no result");
+    assert!(data.is_empty(), "unexpected data after the last result");
     Reply {
         status: batch.status(),
         first_revision: batch.first_revision(),
@@ -105,7 +105,7 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
     taken.to_vec()
 }
 
-/// The slab that apply writes: the replies of each record, by index.
+/// Decodes the output of `apply` into the log index and the replies of each record.
 pub fn replies(mut slab: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     let mut records = Vec::new();
     while !slab.is_empty() {
@@ -127,7 +127,7 @@ pub fn replies(mut slab: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     records
 }
 
-/// Revision, and the entry of each key.
+/// Returns the revision of the read, and the entry of each key.
 pub fn read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
     let result = flatbuffers::root::<fbs::ReadResult>(bytes).expect("a ReadResult");
     let mut data = result.data().map_or(&[][..], |data| data.bytes());
@@ -137,7 +137,7 @@ pub fn read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
         .flatten()
         .map(|entry| entry_of(entry, &mut data))
         .collect();
-    assert!(data.is_empty(), "data that belongs to no entry");
+    assert!(data.is_empty(), "unexpected data after the last entry");
     (result.revision(), entries)
 }
 
@@ -176,7 +176,7 @@ pub fn scan_page(bytes: &[u8]) -> Page {
         .flatten()
         .map(|entry| entry_of(entry, &mut data).expect("present"))
         .collect();
-    assert!(data.is_empty(), "data that belongs to no entry");
+    assert!(data.is_empty(), "unexpected data after the last entry");
     Page {
         revision: page.revision(),
         more: page.more(),

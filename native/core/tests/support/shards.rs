@@ -1,4 +1,4 @@
-//! A store with several groups, and the log of each, for tests.
+//! A test store with several groups, each with its own in-memory log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::batches::{
 };
 use super::stores::{IDENTITY, PATH, WITH_RESULTS, options};
 
-/// The log of a group: the records behind entry `base`.
+/// The log of one group. `records` holds the entries after index `base`.
 pub struct Journal {
     pub base: u64,
     pub log: Log,
@@ -63,7 +63,7 @@ impl Shards {
         self.apply(group, &[batch]).pop().unwrap()
     }
 
-    /// Applies a split; returns the births that come of it.
+    /// Applies a split, and returns the child groups that it created.
     pub fn split(&mut self, group: u32, other: u32, key: &[u8]) -> Vec<Birth> {
         let split = Split {
             group: other,
@@ -81,7 +81,8 @@ impl Shards {
         self.adopt()
     }
 
-    /// Groups that were made since the last call get a log.
+    /// Creates a log for each child group that was created since the last call, and returns those
+    /// children.
     pub fn adopt(&mut self) -> Vec<Birth> {
         let births = self.store().take_births();
         for birth in &births {
@@ -96,13 +97,13 @@ impl Shards {
                 log,
                 records: Vec::new(),
             };
-            // One that a crash has taken is born again, and its log is the same.
+            // A child that was lost in a crash is created again by replay, and keeps its log.
             self.journals.entry(birth.group).or_insert(journal);
         }
         births
     }
 
-    /// Applies what the log of a group has behind what is applied.
+    /// Applies all unapplied records of the group, and returns their replies.
     pub fn catch_up(&mut self, group: u32) -> Vec<(u64, Vec<Reply>)> {
         let journal = &self.journals[&group];
         let mut results = Vec::new();
@@ -120,7 +121,8 @@ impl Shards {
         }
     }
 
-    /// What is not flushed is lost, and applied again; a group whose state is gone waits for the split that makes it.
+    /// Simulates a crash: unflushed state is lost and replayed from the logs. A child whose state
+    /// was lost is replayed after the split that creates it.
     pub fn crash(&mut self) {
         drop(self.store.take());
         self.open();
@@ -137,7 +139,7 @@ impl Shards {
             });
             assert!(
                 waiting.len() < before,
-                "nobody makes the groups {waiting:?}"
+                "no split recreates the groups {waiting:?}"
             );
         }
         self.store().take_births();
@@ -162,7 +164,7 @@ impl Shards {
         Ok(scan_page(&out))
     }
 
-    /// All that the group has: keys, revisions, values.
+    /// Returns all entries of the group, as (key, revision, value).
     pub fn entries(&self, group: u32) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
         let (scope, _) = self.store().place(group).expect("a state");
         let page = self.scan(

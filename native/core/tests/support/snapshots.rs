@@ -1,4 +1,4 @@
-//! Snapshots between engines, as a host carries them.
+//! Helpers that create snapshots and move them between engines, as the multi-Raft layer does.
 
 use eraft_core::engine::{Attachment, EngineError, ErrorCode, SnapshotInfo};
 use eraft_core::snapshot::Received;
@@ -6,28 +6,28 @@ use eraft_core::snapshot::Received;
 use super::batches::{GROUP, Log};
 use super::engines::*;
 
-/// Steps until the answer under `tag` is there; its status and bytes.
+/// Steps the engine until it is idle, and returns the status and bytes of the response with `tag`.
 pub fn answer(held: &Attachment, tag: u32) -> (u32, Vec<u8>) {
     settle(held);
     let found = take_answers(held)
         .into_iter()
-        .find(|answer| answer.0 == tag);
+        .find(|response| response.0 == tag);
     let (_, status, bytes) =
-        found.unwrap_or_else(|| panic!("no answer {tag}: {:?}", held.failure()));
+        found.unwrap_or_else(|| panic!("no response with tag {tag}: {:?}", held.failure()));
     (status, bytes)
 }
 
-/// The bytes of an answer that must be good.
+/// Returns the bytes of the response with `tag`. Panics if it is an error.
 pub fn good(held: &Attachment, tag: u32) -> Vec<u8> {
     let (status, bytes) = answer(held, tag);
     assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
     bytes
 }
 
-/// The code of an answer that must be a refusal.
+/// Returns the error code of the response with `tag`. Panics if it is a success.
 pub fn refused(held: &Attachment, tag: u32) -> ErrorCode {
     let (status, _) = answer(held, tag);
-    assert_ne!(status, 0, "not refused");
+    assert_ne!(status, 0, "expected an error");
     ErrorCode::from_wire(status as u16)
 }
 
@@ -35,7 +35,7 @@ pub fn number(bytes: &[u8]) -> u32 {
     u32::from_le_bytes(bytes.try_into().expect("a number"))
 }
 
-/// Makes one of what is applied.
+/// Creates a snapshot of the applied state of `GROUP`.
 pub fn create(held: &Attachment) -> SnapshotInfo {
     create_of(held, GROUP)
 }
@@ -43,7 +43,7 @@ pub fn create(held: &Attachment) -> SnapshotInfo {
 pub fn create_of(held: &Attachment, group: u32) -> SnapshotInfo {
     held.create_snapshot(group, 1000).unwrap();
     assert!(good(held, 1000).is_empty());
-    held.latest_snapshot(group).unwrap().expect("one is made")
+    held.latest_snapshot(group).unwrap().expect("a snapshot was created")
 }
 
 pub fn announced(info: &SnapshotInfo) -> Received {
@@ -65,7 +65,7 @@ pub fn parts(held: &Attachment, info: &SnapshotInfo) -> Vec<Vec<u8>> {
     (0..info.parts).map(|at| part(held, info, at)).collect()
 }
 
-/// All of it, to whoever is told to receive it.
+/// Announces the snapshot to `to`, and sends all parts that it does not have yet.
 pub fn send(parts: &[Vec<u8>], info: &SnapshotInfo, to: &Attachment) {
     to.receive_snapshot(info.group, announced(info), 1002)
         .unwrap();
@@ -85,12 +85,14 @@ pub fn install(held: &Attachment, info: &SnapshotInfo) {
     assert!(good(held, 1004).is_empty());
 }
 
-/// Everything that the group holds, as bytes that are equal on all replicas.
+/// Returns the applied index and a digest of the group's state. The digest is equal on all replicas
+/// at that index.
 pub fn digest(held: &Attachment) -> (u64, String) {
     held.digest(GROUP).unwrap()
 }
 
-/// Entries of which each writes a value of its own, and so many bytes more; durable and applied.
+/// Submits and applies `entries` entries. Each writes one small value and one value of `bytes`
+/// bytes.
 pub fn fill(held: &Attachment, log: &mut Log, first: u64, entries: u64, bytes: usize) {
     for n in first..first + entries {
         let noise: Vec<u8> = (0..bytes)
@@ -108,14 +110,14 @@ pub fn fill(held: &Attachment, log: &mut Log, first: u64, entries: u64, bytes: u
     settle(held);
 }
 
-/// An answer, or the failure that keeps it from coming.
+/// Returns the response with `tag`, or the engine failure that prevented it.
 pub fn try_answer(held: &Attachment, tag: u32) -> Result<Vec<u8>, EngineError> {
-    // What has met a shortage stands still, and goes on when it is asked again.
+    // A task that hit resource exhaustion pauses, and resumes when the engine is stepped again.
     let mut found = None;
     for _ in 0..3 {
         while held.step()? {}
         let answers = take_answers(held);
-        found = found.or(answers.into_iter().find(|answer| answer.0 == tag));
+        found = found.or(answers.into_iter().find(|response| response.0 == tag));
     }
     match (found, held.failure()) {
         (Some((_, 0, bytes)), _) => Ok(bytes),
@@ -124,6 +126,6 @@ pub fn try_answer(held: &Attachment, tag: u32) -> Result<Vec<u8>, EngineError> {
             let code = ErrorCode::from_wire(status as u16);
             Err(EngineError::new(code, String::from_utf8_lossy(&bytes)))
         }
-        (None, None) => panic!("no answer and no failure"),
+        (None, None) => panic!("neither a response nor an engine failure"),
     }
 }

@@ -1,4 +1,4 @@
-//! A store in memory with a log beside it, for tests.
+//! An in-memory store with a log from which it can be replayed.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub const BLIND: ApplyMode = ApplyMode {
     no_slowdown: false,
 };
 
-/// Small caches; the limits as given.
+/// Returns options with small caches and the given limits.
 pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
     StoreOptions {
         cache_bytes: 1 << 20,
@@ -32,13 +32,14 @@ pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
     }
 }
 
-/// A store that can crash: what was flushed stays, the rest is applied again from the log.
+/// A store that can simulate a crash: flushed state survives, and the remaining records are
+/// replayed from the log.
 pub struct Machine {
     pub disk: MemoryDisk,
     pub limits: StoreLimits,
     pub store: Option<Store>,
     pub log: Log,
-    /// Every record so far.
+    /// All records of the log.
     pub records: Vec<Vec<u8>>,
 }
 
@@ -73,12 +74,12 @@ impl Machine {
             .1
     }
 
-    /// One batch alone.
+    /// Applies a record with a single batch, and returns its reply.
     pub fn one(&mut self, batch: Batch) -> Reply {
         self.apply(&[batch]).pop().unwrap()
     }
 
-    /// The records from a position on, as one burst.
+    /// Applies the records from `position` to the end as one apply batch.
     pub fn apply_from(&mut self, position: usize) -> Vec<(u64, Vec<Reply>)> {
         let mut results = Vec::new();
         let bytes = self.records[position..].concat();
@@ -91,7 +92,7 @@ impl Machine {
         replies(&results)
     }
 
-    /// Closes without a flush and opens again, as after a crash.
+    /// Closes the store without a flush and reopens it, as after a crash.
     pub fn reopen(&mut self) {
         drop(self.store.take());
         let store =
@@ -100,7 +101,7 @@ impl Machine {
         self.store = Some(store);
     }
 
-    /// A crash, and the records that it lost applied again as one burst.
+    /// Simulates a crash, and replays the lost records as one apply batch.
     pub fn crash(&mut self) {
         self.reopen();
         let applied = self.applied();
@@ -130,7 +131,7 @@ impl Machine {
         read_result(&out)
     }
 
-    /// Of a store that has applied nothing: an empty page.
+    /// Returns one page. The page is empty if the store has applied nothing.
     pub fn scan(&self, scan: &Scan) -> Page {
         match self.applied().index {
             0 => Page::default(),
@@ -144,7 +145,7 @@ impl Machine {
         Ok(scan_page(&out))
     }
 
-    /// Everything, in order.
+    /// Returns all entries in key order, as (key, revision, value).
     pub fn entries(&self) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
         let page = self.scan(&Scan {
             limit: 16_384,

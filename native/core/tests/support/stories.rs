@@ -1,4 +1,5 @@
-//! A store that is split twice, as one replica lives through it: the records of three groups, and their states after each.
+//! A scenario in which a store is split twice: the records of three groups, and the digest of each
+//! group after each record.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +10,18 @@ use eraft_core::record::KIND_SPLIT;
 use super::batches::{Batch, Log};
 use super::engines::*;
 
-/// The last entry of the groups 1 to 3.
+/// The last log index of groups 1, 2 and 3.
 pub const LASTS: [u64; 3] = [10, 13, 15];
 
 pub struct Story {
-    /// By group and index.
+    /// Keyed by group and log index.
     records: BTreeMap<(u32, u64), Vec<u8>>,
     digests: BTreeMap<(u32, u64), String>,
-    /// Flush and truncate now and then.
+    /// If true, the scenario flushes the store and truncates the log after every third entry.
     pub flushes: bool,
 }
 
-/// Small memtables, so that RocksDB flushes by itself in the middle of things.
+/// Returns options with small memtables, so that RocksDB flushes on its own during a test.
 pub fn small(name: &str) -> Options {
     Options {
         segment_bytes: 8 * 1024,
@@ -36,7 +37,8 @@ fn put(key: &str) -> Batch {
 }
 
 impl Story {
-    /// Group 1 parts with everything from `h` on, and that one with everything from `p` on.
+    /// Builds the scenario. Group 1 splits at `h` into group 2, which then splits at `p` into group
+    /// 3.
     pub fn new(flushes: bool) -> Story {
         let mut records = BTreeMap::new();
         let mut write = |log: &mut Log, keys: &[&str]| {
@@ -72,7 +74,8 @@ impl Story {
         story
     }
 
-    /// Lives on from wherever the replica is, to the end. `told`: the last entry of each group that was acknowledged.
+    /// Runs the scenario from the engine's current state to the end. Records the last acknowledged
+    /// index of each group in `acknowledged`.
     pub fn live(
         &mut self,
         held: &Attachment,
@@ -91,7 +94,7 @@ impl Story {
         }
     }
 
-    /// The next record of a group. False: there is none.
+    /// Submits and applies the group's next record. Returns false if no record is left.
     pub fn advance(
         &mut self,
         held: &Attachment,
@@ -114,7 +117,7 @@ impl Story {
         held.apply(group, index, false)?;
         settle(held);
         if held.applied(group)? < index {
-            return Err(held.failure().expect("it is applied, or has failed"));
+            return Err(held.failure().expect("the entry is applied unless the engine has failed"));
         }
         self.check(held, group)?;
         if self.flushes && index.is_multiple_of(3) {
@@ -126,7 +129,8 @@ impl Story {
         Ok(true)
     }
 
-    /// What a group has follows from its log alone, whatever has happened in between.
+    /// Checks that the group's digest equals the one seen earlier at the same index: the state must
+    /// depend only on the log.
     pub fn check(&mut self, held: &Attachment, group: u32) -> Result<(), EngineError> {
         let (index, digest) = held.digest(group)?;
         let known = self.digests.entry((group, index)).or_insert(digest.clone());

@@ -1,4 +1,5 @@
-//! The log when nothing goes wrong: order, reads from memory and disk, rotation, truncation, groups, status.
+//! The WAL without faults: ordering, reads from memory and disk, segment rotation, truncation,
+//! multiple groups and status.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ fn a_read_across_the_end_of_what_is_durable_gives_all_that_was_asked_for() {
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
     let first = wal.read_tail(1, 20, 33, usize::MAX, &mut out);
-    assert_eq!(first, TailRead::Missing, "only the disk has it");
+    assert_eq!(first, TailRead::Missing, "entry 20 was evicted from memory");
     let asked: Vec<u64> = (20..=33).collect();
     assert_eq!(indexes(&wal.read(1, 20, 33, usize::MAX).unwrap()), asked);
     assert_eq!(indexes(&wal.read(1, 29, 33, 500).unwrap()), [29, 30, 31]);
@@ -128,12 +129,12 @@ fn a_large_batch_takes_several_frames_and_one_ticket() {
     let ticket = wal.submit(entries(1, 1..=100, 1)).unwrap();
     step_until_durable(&wal, ticket);
     let syncs = wal.status().sync_count - before;
-    assert!(syncs >= 16, "160 bytes each, 1024 a frame: {syncs}");
+    assert!(syncs >= 16, "100 records of 160 bytes need at least 16 frames of 1024 bytes: {syncs}");
     assert_eq!(
         wal.read(1, 1, 100, usize::MAX).unwrap(),
         entries(1, 1..=100, 1).records
     );
-    // Many small ones share a frame.
+    // Several small submissions share one frame.
     let before = wal.status().sync_count;
     let tickets: Vec<u64> = (101..=106)
         .map(|index| wal.submit(entries(1, index..=index, 1)).unwrap())
@@ -153,10 +154,10 @@ fn later_records_replace_a_suffix() {
         entries(1, 22..=40, 3),
     ] {
         model.apply(&batch);
-        wal.submit(batch).unwrap(); // the second replaces what is still queued
+        wal.submit(batch).unwrap(); // The second batch replaces records that are still queued.
     }
     settle(&wal);
-    let batch = entries(1, 10..=12, 4); // and this one what is on disk
+    let batch = entries(1, 10..=12, 4); // This batch replaces records that are on disk.
     model.apply(&batch);
     wal.submit(batch).unwrap();
     assert!(matches!(
@@ -189,7 +190,7 @@ fn whole_segments_go_when_every_group_agrees() {
     assert_eq!(
         wal.status().segments,
         full.segments,
-        "group 2 needs them all"
+        "group 2 still needs every segment"
     );
     wal.truncate(2, 100);
     settle(&wal);
@@ -214,7 +215,7 @@ fn whole_segments_go_when_every_group_agrees() {
     model.matches(&wal, &groups).unwrap();
     assert_eq!(groups[1].compacted_index + 1, first);
     assert_eq!(groups[1].compacted_term, 1);
-    // Everything may go but the last segment; an idle group's vote stays.
+    // All segments but the last can be deleted, and an idle group's vote survives that.
     wal.submit(hard_state(2, 7, 3, 200)).unwrap();
     settle(&wal);
     for index in 201..=400 {
@@ -292,7 +293,7 @@ fn wrong_batches_are_refused_whole() {
     assert_eq!(
         ticket,
         wal.durable(),
-        "an empty batch is as durable as the last"
+        "an empty batch returns the previous sequence number"
     );
     assert_eq!(
         wal.submit(two(entries(1, 6..=6, 3), hard_state(1, 3, 2, 6))),
@@ -314,7 +315,7 @@ fn wrong_options_are_refused() {
             Err(WalError::Options { .. })
         ));
     }
-    assert!(fs.operations() == 0, "nothing was touched");
+    assert!(fs.operations() == 0, "the disk was not accessed");
 }
 
 #[test]
@@ -375,6 +376,6 @@ fn the_mark_is_written_once() {
     assert_eq!(wal.status().sync_buckets.iter().sum::<u64>(), syncs);
     assert_eq!(wal.status().sync_pending_micros, 0);
     assert_eq!(wal.status().queued_bytes, 0);
-    let _: Arc<dyn Send> = Arc::new(wal); // may be shared by threads
+    let _: Arc<dyn Send> = Arc::new(wal); // Checks at compile time that `Wal` is thread-safe.
     let _ = Path::new(DIR);
 }

@@ -1,4 +1,5 @@
-//! The log dies at every operation of the file system, and at random moments, and comes back with what it promised.
+//! Crashes the WAL at every file system operation and at random points. Everything acknowledged
+//! must be recovered.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use proptest::prelude::*;
@@ -7,7 +8,8 @@ use crate::support::driver::{Action, Driver, Random, power_loss_at_every_operati
 use crate::support::logs;
 use crate::support::seeds;
 
-/// A run with rotation, truncation, recycling, three groups, votes, commits, configurations and replaced suffixes.
+/// Returns actions for three groups that cover rotation, truncation, segment recycling, votes,
+/// commits, configurations and replaced suffixes.
 fn script(seed: u64, length: usize) -> Vec<Action> {
     let mut random = Random(seed);
     (0..length).map(|_| random.action()).collect()
@@ -31,7 +33,7 @@ fn a_crash_at_every_operation() {
             driver.run(&actions);
             driver.crash_while_recovering(seed);
             for action in script(seed, 8) {
-                driver.act(&action).expect("the disk is sound again");
+                driver.act(&action).expect("the disk works again");
             }
             driver.act(&Action::PowerLoss { seed }).unwrap();
         });
@@ -52,9 +54,9 @@ fn a_failure_at_every_operation_is_latched_and_survived() {
             if let Some(wal) = &driver.wal
                 && let Some(failure) = wal.failure()
             {
-                assert_eq!(fault, Fault::Error, "a short write is gone on with");
+                assert_eq!(fault, Fault::Error, "a short write is continued, not reported as a failure");
                 let written = fs.operations();
-                assert!(!wal.step(), "nothing is tried again");
+                assert!(!wal.step(), "a failed WAL does not retry");
                 assert_eq!(wal.submit(logs::entries(1, 1..=1, 1)), Err(failure.clone()));
                 assert_eq!(wal.close(), Err(failure));
                 assert_eq!(
@@ -63,7 +65,7 @@ fn a_failure_at_every_operation_is_latched_and_survived() {
                     "nothing is written after a failure"
                 );
             }
-            // The process starts again on the same machine, then the machine itself.
+            // Restarts the process, and then cuts the power.
             driver
                 .restart(fs.copy())
                 .unwrap_or_else(|error| panic!("{operation}: {error}"));
@@ -73,7 +75,8 @@ fn a_failure_at_every_operation_is_latched_and_survived() {
     }
 }
 
-/// After a failed sync the bytes read well from the cache, a later sync succeeds, and yet they may be gone.
+/// After a failed sync, the bytes are still readable from the page cache and a later sync succeeds,
+/// but they may not be on disk.
 #[test]
 fn a_failed_sync_is_not_believed_after_a_restart() {
     let actions = script(13, 60);
@@ -88,7 +91,8 @@ fn a_failed_sync_is_not_believed_after_a_restart() {
             (driver, fs)
         };
         let explain = |error| panic!("operation {operation}: {error}");
-        // The power goes at once; after a restart of the process; during that restart.
+        // Cuts the power in three ways: immediately, after a process restart, and during that
+        // restart.
         let (mut driver, fs) = failed();
         driver.restart(fs.crash(operation)).unwrap_or_else(explain);
         let (mut driver, fs) = failed();
@@ -116,7 +120,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(seeds::config(300))]
 
-    /// Kills between any two bursts, against the plain model. Proptest prints the smallest failing list of actions.
+    /// Proptest prints the smallest failing list of actions.
     #[test]
     fn any_history_with_kills(actions in prop::collection::vec(any_action(), 1..60)) {
         let mut driver = Driver::new(MemoryFileSystem::new());

@@ -1,5 +1,5 @@
-//! A small log with a flipped bit in every byte, and cut at every byte: it opens as it was, or is refused with the
-//! place named. It never opens as something else.
+//! Flips a bit in every byte of a small WAL, and truncates it at every byte. The WAL must either
+//! open with its original contents, or fail with an error that names the location.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,8 @@ use eraft_core::wal::*;
 
 use crate::support::logs::*;
 
-/// Three groups over several segments, some of them recycled; closed, hence covered to its end.
+/// Returns a WAL with three groups in several segments, some of them recycled. It was closed
+/// cleanly, so a sync mark follows its last frame.
 fn small_log() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
@@ -62,7 +63,8 @@ fn flip(fs: &MemoryFileSystem, path: &Path, position: usize, mask: u8) {
         .unwrap();
 }
 
-/// Opens the disk; it must be whole, or refused as damaged. True: it is whole.
+/// Returns true if the WAL opens with the model's contents, and false if it reports corruption.
+/// Panics on any other outcome.
 fn opens_whole_or_refuses(fs: &MemoryFileSystem, model: &Model, what: &str) -> bool {
     let options = WalOptions {
         segment_bytes: 4096,
@@ -101,7 +103,7 @@ fn a_flipped_bit_in_every_byte() {
     }
     assert!(
         refused > 8000 && whole > 100,
-        "{refused} refused, {whole} in unused bytes"
+        "{refused} flips detected, {whole} in unused bytes"
     );
 }
 
@@ -118,11 +120,11 @@ fn a_cut_at_every_byte() {
                 .unwrap()
                 .set_len(cut as u64)
                 .unwrap();
-            let what = format!("{} cut at {cut}", path.display());
+            let what = format!("{} truncated to {cut} bytes", path.display());
             let whole = opens_whole_or_refuses(&damaged, &model, &what);
             assert!(
                 !whole || path != last,
-                "{what}: the newest segment is never short"
+                "{what}: truncation of the newest segment must be detected"
             );
         }
     }
@@ -151,10 +153,10 @@ fn a_missing_exchanged_or_foreign_segment() {
         assert!(!opens_whole_or_refuses(
             &damaged,
             &model,
-            "two segments exchanged"
+            "two segments swapped"
         ));
     }
-    // The same segment of another log: valid in itself.
+    // Substitutes a valid segment with the same number from another WAL.
     let (other, _) = {
         let fs = MemoryFileSystem::new();
         let (wal, groups) = open_with(
@@ -190,7 +192,7 @@ fn a_missing_exchanged_or_foreign_segment() {
     assert!(opens_whole_or_refuses(
         &without_spares,
         &model,
-        "without spares"
+        "without preallocated segments"
     ));
 }
 
@@ -229,7 +231,7 @@ fn damage_names_its_place() {
         assert_eq!((file, offset), (path.clone(), place as u64 - 80));
         assert_eq!((group, first_index, last_index), (Some(1), 7, Some(last)));
     }
-    // Damage that happens while the log is open is found by the read that meets it.
+    // Corruption that occurs while the WAL is open is detected by the read of that record.
     let (wal, _) = open(&fs, 2).unwrap();
     flip(&fs, &path, place + 60, 4);
     let found = wal.read(1, 5, 9, usize::MAX);
@@ -242,7 +244,8 @@ fn damage_names_its_place() {
     assert_eq!(wal.failure(), None);
 }
 
-/// Without a mark behind it, the last frame cannot be told from a torn one; but only the last.
+/// Without a sync mark after it, corruption in the last frame is indistinguishable from a torn
+/// write.
 #[test]
 fn an_uncovered_frame_is_the_only_one_that_can_be_taken_for_torn() {
     let fs = MemoryFileSystem::new();
@@ -256,7 +259,7 @@ fn an_uncovered_frame_is_the_only_one_that_can_be_taken_for_torn() {
         let ticket = wal.submit(batch).unwrap();
         step_until_durable(&wal, ticket);
     }
-    drop(wal); // as if the process had been killed: no mark
+    drop(wal); // As if the process was killed, so no sync mark is written.
     let (path, length) = logs_of(&fs).remove(0);
     let mut torn = 0;
     for position in 0..length {
@@ -272,7 +275,7 @@ fn an_uncovered_frame_is_the_only_one_that_can_be_taken_for_torn() {
             Err(error) => panic!("byte {position}: {error}"),
         }
     }
-    assert_eq!(torn, 80 + 160 + 8, "the bytes of one frame");
+    assert_eq!(torn, 80 + 160 + 8, "the size of one frame");
 }
 
 #[test]
@@ -295,7 +298,8 @@ fn a_newer_format_is_not_touched() {
     assert!(files(&fs) == before);
 }
 
-/// A value may hold the image of a frame, but not the salt: it never makes a torn tail look like damage.
+/// A value can contain the bytes of a frame header, but cannot know the salt. So it cannot make a
+/// torn tail look like corruption.
 #[test]
 fn a_frame_forged_inside_a_value_covers_nothing() {
     let fs = MemoryFileSystem::new();
@@ -330,7 +334,7 @@ fn a_frame_forged_inside_a_value_covers_nothing() {
         .windows(record.len())
         .position(|window| window == record)
         .unwrap();
-    flip(&fs, &path, place - 1, 1); // its own frame is torn
+    flip(&fs, &path, place - 1, 1); // Simulates a torn write of the frame that holds the value.
     flip(&fs, &path, place - 80, 1);
     let (_, groups) = open(&fs, 2).unwrap();
     assert_eq!(groups[0].last_index, 3);

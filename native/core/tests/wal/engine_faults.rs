@@ -1,5 +1,6 @@
-//! raft-engine's log faults that the other tests do not reach: errors of reads, errors while a log is being recovered,
-//! old bytes exactly where the next frame goes, and empty batches among others.
+//! Fault cases from TiKV's raft-engine that the other tests do not cover: read errors, errors
+//! during recovery, stale bytes at the end of the log, and empty batches. Each comment names the
+//! raft-engine test.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -10,7 +11,7 @@ use eraft_core::wal::*;
 use crate::support::driver::{Action, Driver};
 use crate::support::logs::*;
 
-/// `read_error`: a read that the disk refuses is that read's error. The log goes on, and so does the next read.
+/// `read_error`: a disk error fails only the read that hit it. Later reads and writes succeed.
 #[test]
 fn a_failed_read_is_the_error_of_that_read_alone() {
     let fs = MemoryFileSystem::new();
@@ -22,7 +23,7 @@ fn a_failed_read_is_the_error_of_that_read_alone() {
     let before = fs.operations();
     assert_eq!(wal.read(1, 1, 60, usize::MAX).unwrap(), whole);
     let operations = fs.operations() - before;
-    assert!(operations > 1, "most of it has left memory");
+    assert!(operations > 1, "most records are read from disk");
     for operation in 1..=operations {
         fs.fail_at(fs.operations() + operation, Fault::Error);
         let failed = wal.read(1, 1, 60, usize::MAX);
@@ -34,7 +35,7 @@ fn a_failed_read_is_the_error_of_that_read_alone() {
     step_until_durable(&wal, ticket);
 }
 
-/// Appends, replaced suffixes, votes and truncations, then the power goes in the middle of a write.
+/// Runs appends, suffix replacements, votes and truncations, and stops in the middle of a write.
 fn torn_log() -> Driver {
     let mut driver = Driver::new(MemoryFileSystem::new());
     driver.open().unwrap();
@@ -64,7 +65,8 @@ fn torn_log() -> Driver {
     driver
 }
 
-/// `error_during_repair`: recovery may fail at any operation, several times over, and finds everything in the end.
+/// `error_during_repair`: recovery may fail repeatedly at any operation, and a later attempt still
+/// recovers everything.
 #[test]
 fn recovery_that_fails_at_any_operation_can_be_tried_again() {
     let undisturbed = torn_log().fs.crash(5);
@@ -102,7 +104,7 @@ fn recovery_that_fails_at_any_operation_can_be_tried_again() {
     assert!(refused > 0);
 }
 
-/// Where frames begin in a file.
+/// Returns the offsets of the frames in a segment.
 fn frames_in(bytes: &[u8]) -> Vec<usize> {
     let places = (0..bytes.len().saturating_sub(88)).step_by(8);
     places
@@ -110,8 +112,9 @@ fn frames_in(bytes: &[u8]) -> Vec<usize> {
         .collect()
 }
 
-/// `recycle_with_stale_logbatch_at_tail`: a recycled file is full of whole old frames, and one of them may stand exactly where
-/// the next one goes. None is taken for one of this log, be it of this file, of another one or of an earlier opening.
+/// `recycle_with_stale_logbatch_at_tail`: a recycled segment is full of valid old frames, and one
+/// may start exactly at the end of the log. Recovery must ignore it, whichever segment or earlier
+/// run it comes from.
 #[test]
 fn whole_old_frames_behind_the_end_are_no_frames() {
     let fs = MemoryFileSystem::new();
@@ -123,7 +126,7 @@ fn whole_old_frames_behind_the_end_are_no_frames() {
             step_until_durable(&wal, ticket);
             wal.truncate(1, index.saturating_sub(60));
         }
-        last += 150; // and the process ends
+        last += 150; // The WAL is dropped without being closed.
     }
     let files = files(&fs);
     let newest = files.keys().rfind(|name| name.ends_with(".log")).unwrap();
@@ -156,13 +159,14 @@ fn whole_old_frames_behind_the_end_are_no_frames() {
     assert!(tried > 100, "{tried}");
 }
 
-/// `concurrent_write_empty_log_batch`: nothing to write is durable with what was submitted before it, and harms nobody.
+/// `concurrent_write_empty_log_batch`: an empty batch is durable once all earlier submissions are,
+/// and does not affect other batches.
 #[test]
 fn empty_batches_among_others() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     let nothing = wal.submit(Batch::default()).unwrap();
-    assert!(nothing <= wal.durable(), "there is nothing to wait for");
+    assert!(nothing <= wal.durable(), "an empty batch is durable immediately");
     let threaded = WalOptions {
         threads: true,
         ..options(2)

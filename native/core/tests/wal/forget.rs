@@ -1,4 +1,4 @@
-//! A group's log that goes for ever, and may begin anew under the same number: through crashes and damage.
+//! Removing a group's log and creating it again under the same id, with crashes and corruption.
 
 use std::path::Path;
 
@@ -47,7 +47,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(seeds::config(300))]
 
-    /// Against the plain model. Proptest prints the smallest failing list of actions.
+    /// Proptest prints the smallest failing list of actions.
     #[test]
     fn any_history_with_groups_that_go(actions in prop::collection::vec(any_action(), 1..60)) {
         let mut driver = Driver::new(MemoryFileSystem::new());
@@ -109,7 +109,7 @@ fn a_flipped_bit_in_every_byte_is_found_or_changes_nothing() {
     assert!(refused > 2000 && whole > 100, "{refused} and {whole}");
 }
 
-/// A store lives for years, and shards move all the time.
+/// A node runs for years while shards move, so removed groups must not accumulate.
 #[test]
 fn groups_that_have_gone_cost_nothing() {
     let fs = MemoryFileSystem::new();

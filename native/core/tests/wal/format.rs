@@ -1,4 +1,4 @@
-//! A log built by hand from docs/log-format.md opens, and what the log writes has those bytes.
+//! A segment built from docs/log-format.md opens, and the WAL writes exactly those bytes.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::support::logs::*;
 
 const SALT: u64 = 0x5a17;
 
-/// Bytes at an offset, as a line of the document says.
+/// Builds a structure field by field, at the offsets that the specification lists.
 struct Bytes(Vec<u8>);
 
 impl Bytes {
@@ -68,7 +68,8 @@ fn frame(
     ([header, body, trailer].concat(), commit)
 }
 
-/// Segment 1: an empty checkpoint, a batch of everything, a mark.
+/// Builds segment 1: an empty checkpoint, a batch with a hard state, a configuration and records,
+/// and a sync mark.
 fn by_hand() -> Vec<u8> {
     let header = Bytes::new(64)
         .put(4, b"eSEG")
@@ -144,7 +145,7 @@ fn the_log_writes_those_bytes() {
 #[test]
 fn the_document_has_the_sizes_of_the_code() {
     let text = include_str!("../../../../docs/log-format.md");
-    let says = |line: String| assert!(text.contains(&line), "docs/log-format.md misses: {line}");
+    let says = |line: String| assert!(text.contains(&line), "docs/log-format.md does not contain: {line}");
     says(format!(
         "| segment header | {} |",
         layout::SEGMENT_HEADER_BYTES

@@ -1,4 +1,5 @@
-//! A full disk: nothing fails, writes wait, reads go on, and all goes well again when space returns.
+//! On a full disk the WAL does not fail: writes wait, reads continue, and writing resumes when
+//! space is free.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,11 +31,11 @@ fn writes_wait_until_space_returns() {
         "{status:?}"
     );
     assert_eq!(wal.failure(), None);
-    assert!(!wal.step(), "it waits, it does not spin");
+    assert!(!wal.step(), "a blocked WAL is idle and does not spin");
     assert_eq!(
         wal.read(1, 1, 200, usize::MAX).unwrap().len(),
         160 * 200,
-        "also what waits"
+        "queued records are readable too"
     );
     let mut out = Vec::new();
     assert!(matches!(
@@ -49,7 +50,7 @@ fn writes_wait_until_space_returns() {
     model.matches(&wal, &groups).unwrap();
 }
 
-/// The log itself fills the disk. What nobody wants must come free without a new file.
+/// The WAL itself fills the disk. Truncated segments must be freed without creating a new file.
 #[test]
 fn truncation_frees_a_full_disk() {
     let fs = MemoryFileSystem::new();
@@ -60,7 +61,8 @@ fn truncation_frees_a_full_disk() {
     for _ in 0..20 {
         while !wal.status().disk_full || wal.status().queued_bytes == 0 {
             index += 1;
-            // A frame is smaller than a checkpoint: without room kept for one, none would be left.
+            // These frames are smaller than a checkpoint, so they would use up its space if that
+            // was not reserved.
             let records = entry(1, index, 1, 8);
             wal.submit(Batch {
                 records,
@@ -72,14 +74,15 @@ fn truncation_frees_a_full_disk() {
         assert!(wal.durable() < index);
         wal.truncate(1, wal.durable());
         settle(&wal);
-        assert_eq!(wal.durable(), index, "all that waited is written");
+        assert_eq!(wal.durable(), index, "all queued records are written");
     }
     drop(wal);
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(groups[0].last_index, index);
 }
 
-/// Files that nobody needs go back to the disk a piece at a time; when there is no space, all that is left of them at once.
+/// Deleted segments are normally freed in chunks. On a full disk, their remaining space is freed at
+/// once.
 #[test]
 fn what_was_removed_makes_room_at_once_when_there_is_none() {
     const SEGMENT: u64 = 2 << 20;
@@ -115,12 +118,14 @@ fn what_was_removed_makes_room_at_once_when_there_is_none() {
         submit(10);
         settle(&wal);
     }
-    // All but the newest segment: two become spares, the others linger.
+    // Releases all but the newest segment. Two are recycled, and the others are deleted but still
+    // open.
     wal.truncate(1, wal.durable());
     while fs.lingering() < 2 * SEGMENT {
         assert!(wal.step());
     }
-    // More than the spares hold, and what is free beside them, before anything is given back.
+    // Writes more than the recycled segments and the free space can hold, before the deleted ones
+    // are freed.
     let last = submit(4 * SEGMENT / 30_000);
     let ticket = wal.submit(entries(1, last + 1..=last + 1, 1)).unwrap();
     step_until_durable(&wal, ticket);
@@ -136,7 +141,7 @@ fn a_log_opens_on_a_full_disk() {
     drop(wal);
     fs.set_capacity(Some(fs.used()));
     for salt in 2..6 {
-        // The first opening takes the spare segment that is there; the others find none.
+        // The first open uses the preallocated segment. Later ones find none.
         let (wal, groups) = open(&fs, salt).unwrap();
         assert_eq!(groups[0].last_index, 30);
         settle(&wal);
@@ -155,7 +160,7 @@ fn a_log_opens_on_a_full_disk() {
     assert_eq!(open(&fs.crash(4), 10).unwrap().1[0].last_index, 31);
 }
 
-/// Growing and being cut at one pace, the log goes round among the files that it has.
+/// In a steady state the WAL recycles its segments.
 #[test]
 fn a_log_that_is_cut_as_it_grows_needs_no_new_file() {
     let fs = MemoryFileSystem::new();
@@ -197,7 +202,6 @@ fn closing_with_a_full_disk_says_so() {
     }
 }
 
-/// No space at any operation, once: the log waits and goes on, and fails only where a sync did.
 #[test]
 fn no_space_at_every_operation() {
     let actions: Vec<Action> = (0..40)
@@ -240,10 +244,10 @@ fn no_space_at_every_operation() {
         }
         driver.restart(fs.crash(operation)).unwrap();
     }
-    assert!(waited > 0, "some of them met the preparation of a file");
+    assert!(waited > 0, "some of the faults hit segment preallocation");
 }
 
-/// Segments of several pieces: each piece is a turn of its own, and the turns of the writer come between them.
+/// Each chunk is a separate step, so that writes can run between the chunks.
 #[test]
 fn large_segments_are_prepared_and_given_back_in_pieces() {
     const PIECES: usize = 4;
@@ -273,7 +277,7 @@ fn large_segments_are_prepared_and_given_back_in_pieces() {
     settle(&wal);
     for _ in 0..4 {
         let (_, steps) = rotate(&wal);
-        assert!(steps >= PIECES, "a spare took {steps} steps");
+        assert!(steps >= PIECES, "preallocating a segment took {steps} steps");
     }
     let (last, _) = rotate(&wal);
     let files = fs.paths().len();

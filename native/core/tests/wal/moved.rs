@@ -1,4 +1,5 @@
-//! Records that keep old segments from going are written again: the segments go, and no record does.
+//! Live records in old segments are rewritten, so that those segments can be deleted without losing
+//! any record.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +22,8 @@ fn moved_frames(fs: &MemoryFileSystem) -> usize {
     moved.count()
 }
 
-/// Groups 2 and 3 have a little, and rest; group 1 is written and cut again and again.
+/// Returns a WAL in which groups 2 and 3 have a few entries and stay idle, while group 1 is written
+/// and truncated continuously.
 fn lived() -> Lived {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open_with(&fs, small(77, &[])).unwrap();
@@ -67,7 +69,8 @@ fn groups_that_rest_keep_no_segments() {
     assert!(wal.status().segments <= 5, "{:?}", wal.status());
 }
 
-/// A record that is larger than a frame should be has one of its own, as when it was written first.
+/// A record above the frame size limit gets a frame of its own, as it did when it was first
+/// written.
 #[test]
 fn a_large_record_moves_as_well() {
     let fs = MemoryFileSystem::new();
@@ -93,7 +96,7 @@ fn a_large_record_moves_as_well() {
     assert!([read(2), read(3)].concat() == records);
 }
 
-/// A log that is needed, or is going to be free by itself, is written once.
+/// Segments that are mostly live, or that truncation will free anyway, are not rewritten.
 #[test]
 fn what_one_group_writes_does_not_move() {
     let fs = MemoryFileSystem::new();
@@ -108,7 +111,8 @@ fn what_one_group_writes_does_not_move() {
     assert_eq!(moved_frames(&fs), 0);
 }
 
-/// What moved before the damage is there, also if entries before it were truncated since.
+/// Records rewritten before the corruption are recovered, even if earlier entries were truncated in
+/// the meantime.
 #[test]
 fn damage_behind_what_moved_takes_none_of_it() {
     let fs = MemoryFileSystem::new();
@@ -151,7 +155,7 @@ fn a_flipped_bit_in_every_byte() {
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
 }
 
-/// Group 3 is written seldom and hardly ever cut, the others all the time.
+/// Returns a random action. Group 3 is rarely written or truncated, and the other groups often.
 fn uneven(seed: u64) -> Action {
     let mut random = Random(seed);
     let group = match random.below(24) {
@@ -208,7 +212,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(seeds::config(200))]
 
-    /// Against the plain model. Proptest prints the smallest failing list of actions.
+    /// Proptest prints the smallest failing list of actions.
     #[test]
     fn any_history(actions in prop::collection::vec(any_action(), 50..400)) {
         let mut driver = Driver::new(MemoryFileSystem::new());
@@ -220,7 +224,7 @@ proptest! {
         driver.act(&Action::Kill).unwrap();
     }
 
-    /// The same while the disk is full from time to time: so many segments more than are there, or any.
+    /// Occasionally limits the disk to its current usage plus 0 to 3 segments, or lifts the limit.
     #[test]
     fn any_history_on_a_full_disk(
         actions in prop::collection::vec((any_action(), 0u64..60), 50..400),
@@ -234,7 +238,8 @@ proptest! {
                 _ => {}
             }
             if !matches!(action, Action::Reopen) {
-                driver.act(action).unwrap(); // closing fails while something waits
+                // `Reopen` is skipped: closing fails while writes are blocked.
+                driver.act(action).unwrap();
             }
         }
         driver.fs.set_capacity(None);

@@ -1,4 +1,4 @@
-//! A full disk, and groups that rest: what they keep from going moves, and the log gives space back.
+//! On a full disk, the records of idle groups are rewritten so that old segments can be freed.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -37,7 +37,8 @@ fn a_group_that_rests_keeps_no_disk_full() {
     }
 }
 
-/// What would move is about to be replaced: that comes first.
+/// A queued write replaces some of the records that would be rewritten, so it must be written
+/// first.
 #[test]
 fn a_replacement_that_waits_keeps_no_disk_full() {
     let fs = MemoryFileSystem::new();
@@ -57,7 +58,8 @@ fn a_replacement_that_waits_keeps_no_disk_full() {
     assert_eq!(wal.durable(), last);
 }
 
-/// Nobody writes to a log that says that the disk is full.
+/// Callers stop writing while the disk is reported as full, so no new write will trigger the
+/// cleanup.
 #[test]
 fn space_returns_though_nothing_waits() {
     let fs = MemoryFileSystem::new();
@@ -79,7 +81,8 @@ fn space_returns_though_nothing_waits() {
     assert!(wal.status().segments <= 2, "{:?}", wal.status());
 }
 
-/// The oldest segment is too full of what is needed: it cannot go. The room for votes stays theirs.
+/// The oldest segment has too many live records to be freed. The attempt must not use the space
+/// that is reserved for votes.
 #[test]
 fn what_moves_leaves_room_for_votes() {
     let fs = MemoryFileSystem::new();

@@ -1,4 +1,5 @@
-//! A group's log that begins anew behind a snapshot: what stays and what goes, through crashes and damage.
+//! Rebasing a group's log onto a snapshot: which entries are kept, also after crashes and
+//! corruption.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -18,7 +19,7 @@ fn script(seed: u64, length: usize) -> Vec<Action> {
 
 fn state_of(states: &[GroupState], group: u32) -> &GroupState {
     let found = states.iter().find(|state| state.group == group);
-    found.expect("the group is known")
+    found.expect("the group was recovered")
 }
 
 #[test]
@@ -52,7 +53,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(seeds::config(300))]
 
-    /// Against the plain model. Proptest prints the smallest failing list of actions.
+    /// Proptest prints the smallest failing list of actions.
     #[test]
     fn any_history_with_bases(actions in prop::collection::vec(any_action(), 1..60)) {
         let mut driver = Driver::new(MemoryFileSystem::new());
@@ -61,13 +62,14 @@ proptest! {
             driver.act(action).unwrap();
         }
         driver.act(&Action::Reopen).unwrap();
-        // Recovering what was recovered finds the same.
+        // A second recovery gives the same result.
         driver.act(&Action::Reopen).unwrap();
         driver.act(&Action::Kill).unwrap();
     }
 }
 
-/// Group 1 begins anew twice, once keeping what it has; groups 2 and 3 share its log. Closed, hence covered to its end.
+/// Returns a WAL with three groups. Group 1 is rebased twice, the first time keeping its suffix.
+/// The WAL was closed cleanly, so a sync mark follows its last frame.
 fn small_log() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
@@ -138,11 +140,11 @@ fn a_flipped_bit_in_every_byte_is_found() {
     }
     assert!(
         refused > 2000 && whole > 100,
-        "{refused} refused, {whole} whole"
+        "{refused} flips detected, {whole} harmless"
     );
 }
 
-/// Everything is still queued: entries, the base that replaces them, and entries behind it.
+/// Entries, a rebase that discards them, and later entries are all queued before the first write.
 #[test]
 fn what_is_queued_keeps_its_order() {
     let fs = MemoryFileSystem::new();
@@ -160,7 +162,7 @@ fn what_is_queued_keeps_its_order() {
         })
     ));
     wal.submit(entries(1, 10..=11, 4)).unwrap();
-    // The submitter's own commit index may lag behind: it does not know yet.
+    // The submitter does not know about the rebase yet, so its commit index is lower.
     wal.submit(hard_state(1, 5, 0, 2)).unwrap();
     assert_eq!(
         wal.read(1, 10, 11, 1000).unwrap(),
@@ -216,11 +218,11 @@ fn the_suffix_stays_if_the_log_holds_the_base() {
     assert_eq!(
         group.conf,
         Some((8, b"later".to_vec())),
-        "that of the entries that stayed"
+        "the configuration of the kept entries wins"
     );
     assert_eq!(group.hard_state.commit, 6);
 
-    // Another term at that index: nothing of it can stay.
+    // With a different term at the base index, the whole log is discarded.
     let (wal, _) = open(&fs, 3).unwrap();
     wal.rebase(1, 7, 3, 44, 99, Some((7, b"newer".to_vec())))
         .unwrap();
@@ -255,13 +257,13 @@ fn a_base_that_cannot_be_is_refused_and_changes_nothing() {
         );
     };
     refused(0, 0);
-    refused(4, 2); // behind what is truncated
-    refused(5, 1); // truncated, and of another term
-    refused(8, 3); // committed, and of another term
+    refused(4, 2); // Below the truncation point.
+    refused(5, 1); // At the truncation point, with a different term.
+    refused(8, 3); // Conflicts with a committed entry.
     assert_eq!(wal.status().groups[0].last_index, 10);
     wal.rebase(1, 9, 2, 0, 0, None).unwrap();
     wal.rebase(1, 9, 2, 0, 0, None)
-        .expect("once more is the same");
+        .expect("repeating a rebase succeeds");
     refused(8, 2);
     settle(&wal);
     assert_eq!(
@@ -270,7 +272,8 @@ fn a_base_that_cannot_be_is_refused_and_changes_nothing() {
     );
 }
 
-/// A submitter that does not know of the base yet does not take its commit index back.
+/// A hard state from a submitter that does not know about the rebase must not lower the commit
+/// index.
 #[test]
 fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
     let fs = MemoryFileSystem::new();
@@ -289,7 +292,7 @@ fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
     assert_eq!(states[0].hard_state, expected);
 }
 
-/// Segments could go, and the log goes from one to the next, while a base waits behind what is still to be written.
+/// Segments are deleted and rotated while a rebase is queued after unwritten entries.
 #[test]
 fn a_log_that_is_cut_while_a_base_waits_can_be_recovered_at_any_time() {
     let run = |fs: &MemoryFileSystem| -> Option<()> {
@@ -303,7 +306,7 @@ fn a_log_that_is_cut_while_a_base_waits_can_be_recovered_at_any_time() {
         wal.failure().is_none().then_some(())
     };
     let undisturbed = MemoryFileSystem::new();
-    run(&undisturbed).expect("nothing fails");
+    run(&undisturbed).expect("the run without faults succeeds");
     for operation in 1..=undisturbed.operations() {
         let fs = MemoryFileSystem::new();
         fs.fail_at(operation, Fault::PowerLoss);
@@ -319,7 +322,7 @@ fn a_log_that_is_cut_while_a_base_waits_can_be_recovered_at_any_time() {
     }
 }
 
-/// Old segments go, even if what they hold of the group has higher indexes than the base.
+/// Old segments are deleted even if their entries have higher indexes than the base.
 #[test]
 fn what_a_base_has_replaced_takes_no_space() {
     let fs = MemoryFileSystem::new();
@@ -338,7 +341,6 @@ fn what_a_base_has_replaced_takes_no_space() {
     assert_eq!((states[0].compacted_index, states[0].last_index), (50, 52));
 }
 
-/// Bytes of format 1 are read as they are, and go on in format 2.
 #[test]
 fn a_log_of_the_first_format_opens() {
     let fs = MemoryFileSystem::new();

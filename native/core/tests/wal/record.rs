@@ -1,4 +1,4 @@
-//! The bytes of one record: what is sealed is read back, and no damaged byte is ever taken for a record.
+//! The encoding of one record: it parses back unchanged, and corrupted bytes are always rejected.
 
 use eraft_core::record::*;
 
@@ -67,7 +67,7 @@ fn every_flipped_bit_and_every_cut_is_refused() {
         assert!(parse(&damaged).is_err(), "bit {position}");
     }
     for length in 0..bytes.len() {
-        assert!(parse(&bytes[..length]).is_err(), "cut at {length}");
+        assert!(parse(&bytes[..length]).is_err(), "truncated to {length} bytes");
     }
 }
 
@@ -82,7 +82,7 @@ fn a_newer_version_is_told_from_damage() {
         parse(&bytes).unwrap_err(),
         RecordError::Version { found: 2 }
     );
-    assert!(parse(&[0; 64]).is_err(), "zeros are no record");
+    assert!(parse(&[0; 64]).is_err(), "zeros are not a valid record");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! A damaged log opened all the same: what is left was there once, what is lost is owned up to, and nothing is destroyed.
+//! Opening a corrupted WAL in repair mode. The recovered state must be one that existed, losses
+//! must be reported, and no segment may be destroyed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +10,8 @@ use eraft_core::wal::*;
 use crate::support::damaged::*;
 use crate::support::logs::*;
 
-/// Three groups over several segments, some recycled; one begins anew. Closed, hence covered to its end.
+/// Returns a WAL with three groups in several segments, some of them recycled. One group is
+/// rebased. The WAL was closed cleanly, so a sync mark follows its last frame.
 fn lived() -> Lived {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open_with(&fs, small(77, &[])).unwrap();
@@ -82,7 +84,7 @@ fn a_cut_at_every_byte() {
                 .unwrap();
             file.set_len(cut as u64).unwrap();
             file.sync().unwrap();
-            repair(&log, &damaged, &format!("{name} cut at {cut}"));
+            repair(&log, &damaged, &format!("{name} truncated to {cut} bytes"));
         }
     }
 }
@@ -106,11 +108,11 @@ fn a_missing_or_exchanged_segment() {
         damaged.rename(&path(right), &path(0)).unwrap();
         damaged.rename(&aside, &path(right)).unwrap();
         damaged.sync_dir(Path::new(DIR)).unwrap();
-        repair(&log, &damaged, &format!("segment {right} exchanged"));
+        repair(&log, &damaged, &format!("segment {right} swapped with segment 0"));
     }
 }
 
-/// The power fails at every operation of a repair, and of the word that it is done.
+/// Covers both the open in repair mode and the `set_repaired` calls.
 #[test]
 fn a_crash_at_every_operation_of_a_repair() {
     let log = lived();
@@ -146,7 +148,7 @@ fn a_crash_at_every_operation_of_a_repair() {
                 open_with(&fs, small(81, &GROUPS)).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(without_damage(&states), without_damage(&expected), "{what}");
             if states.iter().any(|state| state.damage.is_none()) {
-                continue; // it was told that it is repaired
+                continue; // A `set_repaired` call became durable.
             }
             assert_eq!(states, expected, "{what}");
             check(&log, &readable(&damaged), (&wal, &states), &what);
@@ -155,7 +157,6 @@ fn a_crash_at_every_operation_of_a_repair() {
     }
 }
 
-/// What the second damage takes is told beside what the first one has taken.
 #[test]
 fn a_second_damage_before_the_first_is_repaired() {
     let log = lived();
@@ -167,7 +168,7 @@ fn a_second_damage_before_the_first_is_repaired() {
     drop(wal);
     let (wal, states) = open_with(&fs.crash(4), small(82, &[])).unwrap();
     let damaged: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
-    assert_eq!(damaged, [true, true, false], "each group for itself");
+    assert_eq!(damaged, [true, true, false], "each group has its own repair state");
     drop(wal);
     let (wal, _) = open_with(&fs, small(83, &[])).unwrap();
     let last = first[0].last_index;

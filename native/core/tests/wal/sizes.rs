@@ -1,4 +1,4 @@
-//! How long segments are: a small log is small, and a full disk has room for a vote.
+//! Segment sizes: a small WAL uses little space, and a full disk still has space for votes.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -22,7 +22,7 @@ fn segments_grow_with_the_log() {
     let (wal, _) = open_with(&fs, growing(1)).unwrap();
     step_until_durable(&wal, wal.submit(entries(1, 1..=1, 1)).unwrap());
     settle(&wal);
-    assert_eq!(fs.used(), 2 * 16 * KIB); // a segment, and the next one
+    assert_eq!(fs.used(), 2 * 16 * KIB); // The active segment and one preallocated segment.
     let mut index = 1;
     while fs.used() < 8192 * KIB {
         index += 1;
@@ -46,7 +46,7 @@ fn segments_grow_with_the_log() {
     assert_eq!(groups[0].last_index, index);
 }
 
-/// Each opening begins a segment: as long as what is written needs, not as what was set aside.
+/// Each open starts a new segment. Its size must follow the bytes written, not the bytes allocated.
 #[test]
 fn a_small_log_stays_small_however_often_it_is_opened() {
     let mut fs = MemoryFileSystem::new();
@@ -77,7 +77,8 @@ fn a_large_record_gets_a_long_segment_at_once() {
     assert_eq!(wal.read(1, 1, 1, usize::MAX).unwrap(), records);
 }
 
-/// What a follower on a full disk is sent must not take the room that its next vote needs.
+/// On a full disk, the entries that a follower receives must not use the space that its next vote
+/// needs.
 #[test]
 fn a_full_disk_keeps_room_for_votes() {
     let fs = MemoryFileSystem::new();

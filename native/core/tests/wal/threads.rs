@@ -1,4 +1,4 @@
-//! The log as it ships: own threads, the real file system.
+//! The WAL as it runs in production: with background threads, and on the real file system.
 
 use std::fs;
 use std::io::IoSlice;
@@ -13,7 +13,7 @@ use eraft_core::wal::*;
 use crate::support::logs::*;
 use crate::support::waiting::wait_until;
 
-/// A log with threads, and a channel that receives something at each notification.
+/// Opens a WAL with threads. The returned channel receives one message per notification.
 fn start(
     fs: Arc<dyn FileSystem>,
     dir: &Path,
@@ -83,7 +83,7 @@ fn a_real_log_lives_several_lives() {
     }
 }
 
-/// While one sync runs the next batch gathers: many submissions, few syncs; and one submission is one sync.
+/// Group commit: many submissions need only a few syncs.
 #[test]
 fn group_commit() {
     let fs = SlowSync::default();
@@ -102,12 +102,13 @@ fn group_commit() {
     );
     drop(gate);
     wait_for(&wal, ticket, &notified);
-    // The first alone, all others together; perhaps a mark before them.
+    // One sync for the first submission, one for all the others, and possibly one for a sync mark.
     assert!(wal.status().sync_count - before <= 3, "{:?}", wal.status());
     wal.close().unwrap();
 }
 
-/// The mark comes by itself: after it, even the last frame's damage is known for what it is.
+/// With the sync mark, corruption of the last frame is detected instead of being treated as a torn
+/// write.
 #[test]
 fn idleness_covers_the_last_frame() {
     let fs = MemoryFileSystem::new();
@@ -138,7 +139,7 @@ fn idleness_covers_the_last_frame() {
 fn a_failure_in_a_thread_reaches_everyone() {
     let fs = MemoryFileSystem::new();
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
-    // Both threads work: whichever comes first meets it.
+    // Fails all following operations, because either of the two threads may run first.
     (1..200).for_each(|next| fs.fail_at(fs.operations() + next, Fault::Error));
     let _ = wal.submit(entries(1, 1..=1, 1));
     while wal.failure().is_none() {
@@ -159,7 +160,7 @@ fn the_real_file_system_keeps_the_traits_promises() {
     file_system_suite(&RealFileSystem, folder.path());
     let memory = MemoryFileSystem::new();
     file_system_suite(&memory, Path::new("/somewhere"));
-    // Only the real one: what it creates is private, and no link is followed.
+    // The real file system also creates owner-only files, and does not follow symlinks.
     use std::os::unix::fs::{PermissionsExt, symlink};
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let dir = folder.path().join("a/b");
@@ -174,7 +175,7 @@ fn the_real_file_system_keeps_the_traits_promises() {
     );
 }
 
-/// What holds for every `FileSystem`.
+/// Checks the behavior that every `FileSystem` must have.
 fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     let dir = root.join("a/b");
     assert!(fs.list(&dir).is_err());
@@ -196,7 +197,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     assert_eq!(read_file(fs, &path).unwrap(), b"\0\0hello world");
     file.set_len(4).unwrap();
     assert_eq!(file.len().unwrap(), 4);
-    file.allocate(6).unwrap(); // may do nothing
+    file.allocate(6).unwrap(); // May be a no-op.
     assert!([4, 6].contains(&file.len().unwrap()));
     let mut buffer = [7; 3];
     assert_eq!(
@@ -233,7 +234,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     assert_eq!(read_file(fs, &dir.join("LOCK")).unwrap(), b"pid 3");
 }
 
-/// A disk whose syncs wait at a gate.
+/// An in-memory disk whose syncs block while `gate` is locked.
 #[derive(Clone, Default)]
 struct SlowSync {
     disk: MemoryFileSystem,

@@ -1,4 +1,5 @@
-//! A vote never waits behind records, and never says more than was true.
+//! A vote never waits for queued records, and never carries a commit index that is ahead of the
+//! durable log.
 
 use std::sync::Arc;
 
@@ -31,8 +32,8 @@ fn a_vote_overtakes_what_is_queued() {
     assert!(groups[0].last_index < 100);
 }
 
-/// Old entries 1 to 10 are on disk; new ones replace them and are committed, all of it still queued. The vote that
-/// overtakes them must not say that the old ones are committed.
+/// Entries 1 to 10 are on disk. Their replacements and the new commit index are still queued. The
+/// vote that overtakes them must not mark the old entries as committed.
 #[test]
 fn early_vote_carries_the_old_commit() {
     let fs = MemoryFileSystem::new();
@@ -40,7 +41,7 @@ fn early_vote_carries_the_old_commit() {
     wal.submit(entries(1, 1..=10, 1)).unwrap();
     wal.submit(hard_state(1, 1, 1, 2)).unwrap();
     settle(&wal);
-    wal.submit(entries(2, 1..=50, 1)).unwrap(); // fills the next frames
+    wal.submit(entries(2, 1..=50, 1)).unwrap(); // Fills the next frames.
     wal.submit(entries(1, 3..=10, 2)).unwrap();
     let commit = wal.submit(hard_state(1, 2, 1, 10)).unwrap();
     assert!(wal.step());
@@ -68,7 +69,8 @@ fn early_vote_carries_the_old_commit() {
     assert_eq!(groups[0].term_runs, [(1, 1), (3, 2)]);
 }
 
-/// A vote submitted while a frame is under way goes with the next one, even if its group had one in this frame.
+/// Several votes of one group are queued before each frame, and that frame makes all of them
+/// durable.
 #[test]
 fn votes_in_quick_succession() {
     let fs = MemoryFileSystem::new();
@@ -92,14 +94,14 @@ fn votes_in_quick_succession() {
     );
 }
 
-/// A vote that comes while a frame with an older vote of its group is under way: it overtakes in the next frame, and is
-/// not reported before.
+/// A vote arrives while a frame with an older vote of the same group is being synced. It must not
+/// be reported as durable before the next frame.
 #[test]
 fn a_vote_during_a_sync() {
     type Hook = Box<dyn FnOnce() + Send>;
     let hook: Arc<Mutex<Option<Hook>>> = Arc::default();
     let during = hook.clone();
-    // The clock is read before and after a sync, hence after the frame was gathered.
+    // The WAL reads the clock around each sync, so the hook runs after the frame was built.
     let clock = move || {
         let hook = during.lock().take();
         hook.into_iter().for_each(|hook| hook());
@@ -132,7 +134,7 @@ fn a_vote_during_a_sync() {
     );
 }
 
-/// The vote of a group that never writes again stays when every segment that held it is gone.
+/// An idle group's vote survives the deletion of the segment in which it was written.
 #[test]
 fn an_idle_group_keeps_its_vote() {
     let fs = MemoryFileSystem::new();
