@@ -1,6 +1,7 @@
-//! Link flags of a Node addon. Among them `-z nodelete`: worker threads must never unload the image.
+//! Sets the linker flags of the Node addon. They include `-z nodelete`, so that an exiting worker
+//! thread never unloads the library.
 
-/// The calls that src/shortages.rs stands before.
+/// The libc calls that src/shortages.rs intercepts.
 const WRAPPED: [&str; 7] = [
     "open",
     "write",

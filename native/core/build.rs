@@ -1,4 +1,4 @@
-//! Compiles Lua as it is published, with `meter.h` in front of each file.
+//! Compiles the unmodified Lua sources, with `meter.h` included before each file.
 
 use std::env;
 
@@ -7,10 +7,11 @@ const ROOM: &str = "src/redis/lua";
 fn main() {
     println!("cargo:rerun-if-changed={ROOM}/meter.h");
     println!("cargo:rerun-if-changed={ROOM}/meter.c");
-    // Sums wrap and are rounded alike, whichever the compiler. `lua_src` takes flags from the environment alone.
+    // These flags make integer overflow and floating-point rounding identical across compilers.
+    // `lua_src` accepts flags only through the environment.
     let given = env::var("CFLAGS").unwrap_or_default();
     let flags = format!("{given} -fwrapv -ffp-contract=off -include {ROOM}/meter.h");
-    // SAFETY: there is no other thread.
+    // SAFETY: the build script is single-threaded at this point.
     unsafe { env::set_var("CFLAGS", flags) };
     lua_src::Build::new()
         .debug(false)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Stands in front of rustc for the crates of this workspace alone (RUSTC_WORKSPACE_WRAPPER): they tell libFuzzer which ways an
-# input takes, and all other crates stay as they were built.
+# A RUSTC_WORKSPACE_WRAPPER that adds libFuzzer's coverage instrumentation to the crates of this workspace. Dependencies
+# are not instrumented, so they do not have to be rebuilt.
 case "$CARGO_CRATE_NAME" in
   '' | build_script_*) exec "$@" ;;
 esac

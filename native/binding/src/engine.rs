@@ -1,4 +1,5 @@
-//! The class `Engine`: see the contract of each method in its documentation, which becomes native/index.d.ts.
+//! The JavaScript class `Engine`: lifecycle, identity, polling and fault injection. The doc
+//! comments become native/index.d.ts.
 
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ use crate::options::EngineOptions;
 use crate::recovery::{EngineGroup, EngineIdentity, EngineStats};
 use crate::tasks::{CloseTask, OpenTask, notify_of};
 
-/// One data folder, as one JavaScript thread holds it.
+/// One JavaScript thread's handle on a storage engine.
 ///
-/// Indexes, terms, revisions and tickets are integers below 2^53. Byte ranges are lent for the length of the call;
-/// what outlives it is copied. Every method but `open`, `close`, `setMemberKnown`,
-/// `setRepaired` and `digest` returns without touching a disk.
-/// Thrown errors carry an ERAFT_* name as `code`.
+/// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
+/// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
+/// `markInitialized`, `setRepaired` and `digest` wait for the disk. Thrown errors have an ERAFT_*
+/// name as their `code`.
 #[napi]
 pub struct Engine {
     pub(crate) attachment: Arc<Attachment>,
@@ -28,7 +29,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Wraps an attachment, and has it let go when its JavaScript environment ends without `close`.
+    /// Wraps a handle, and detaches it if its JavaScript environment ends without `close`.
     pub fn adopt(env: &Env, attachment: Arc<Attachment>, owner: bool) -> napi::Result<Engine> {
         let weak = Arc::downgrade(&attachment);
         env.add_env_cleanup_hook(weak, |weak| {
@@ -40,7 +41,7 @@ impl Engine {
     }
 }
 
-/// -1 is None: unlimited.
+/// Converts a capacity in bytes. -1 means unlimited and becomes `None`.
 fn capacity(bytes: f64) -> Result<Option<u64>, ErrorCode> {
     if bytes == -1.0 {
         return Ok(None);
@@ -54,11 +55,12 @@ fn plain(error: napi::Error) -> napi::Error<ErrorCode> {
 
 #[napi]
 impl Engine {
-    /// Opens or formats a data folder. `onProgress` is called, once until `poll`, when there is something to poll; it
-    /// does not keep the process alive, and is never called in stepped mode.
+    /// Opens a data directory, or formats an empty one. `onProgress` is called when there is
+    /// something to poll, and not again until `poll` has been called. It does not keep the process
+    /// alive, and is never called in stepped mode.
     ///
-    /// Rejects with ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO,
-    /// ERAFT_CONFIG.
+    /// Rejects with ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
+    /// ERAFT_IO, ERAFT_CONFIG.
     #[napi(
         catch_unwind,
         ts_args_type = "options: EngineOptions, onProgress: () => void",
@@ -75,9 +77,9 @@ impl Engine {
         }))
     }
 
-    /// Attaches another worker thread to an open engine: it has completion queues of its own.
+    /// Attaches a worker thread to an open engine. The new handle has its own completion queues.
     ///
-    /// Throws ERAFT_CLOSED when no open engine has this token.
+    /// Throws ERAFT_CLOSED if no open engine has this token.
     #[napi(catch_unwind, ts_args_type = "token: number, onProgress: () => void")]
     pub fn attach(
         env: &Env,
@@ -90,23 +92,24 @@ impl Engine {
         Engine::adopt(env, Arc::new(attachment), false).map_err(plain)
     }
 
-    /// Forgets an in-memory disk that no engine uses any more.
+    /// Deletes an in-memory disk that no engine uses.
     #[napi(catch_unwind)]
     pub fn forget_memory(name: String) {
         engine::forget_memory(&name);
     }
 
-    /// Copies an in-memory disk with a data folder, which nobody has open, to a new one.
+    /// Copies an in-memory disk that holds a data directory.
     ///
-    /// Throws ERAFT_DATA_LOCKED while it is open, ERAFT_DATA_MISSING when there is no data folder on it.
+    /// Throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data
+    /// directory.
     #[napi(catch_unwind)]
     pub fn copy_memory(from: String, to: String) -> Result<(), ErrorCode> {
         engine::copy_memory(&from, &to).map_err(to_js)
     }
 
-    /// What the data folder on an in-memory disk says of other replicas, as the next opening would find it.
+    /// Returns the membership record that is persisted on an in-memory disk.
     ///
-    /// Throws ERAFT_DATA_MISSING when there is no data folder on it.
+    /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
     pub fn memory_notes(name: String) -> Result<Uint8Array, ErrorCode> {
         engine::memory_notes(&name)
@@ -114,13 +117,15 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Limits the bytes of an in-memory disk: of the log's files, and as many of the store's tables. -1: unlimited.
+    /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
+    /// limit.
     #[napi(catch_unwind)]
     pub fn limit_memory(name: String, bytes: f64) -> Result<(), ErrorCode> {
         engine::limit_memory(&name, capacity(bytes)?).map_err(to_js)
     }
 
-    /// The next so many writes into the store on this in-memory disk fail, and the next so many flushes of it.
+    /// Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
+    /// disk fail.
     #[napi(catch_unwind)]
     pub fn fail_memory_store(name: String, writes: u32, flushes: u32) -> Result<(), ErrorCode> {
         let store = engine::memory_store(&name).map_err(to_js)?;
@@ -129,29 +134,29 @@ impl Engine {
         Ok(())
     }
 
-    /// Stores opened on this in-memory disk from now on keep at most so many sessions of a group. All replicas of a cluster
-    /// must keep as many.
+    /// Limits the sessions per group for stores that are later opened on an in-memory disk. All
+    /// nodes of a cluster must use the same limit.
     #[napi(catch_unwind)]
     pub fn limit_memory_sessions(name: String, sessions: u32) -> Result<(), ErrorCode> {
         engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js)
     }
 
-    /// Changes a few bits in one frame of a log on an in-memory disk that nobody has open, chosen by `seed` among those that
-    /// were durable. Returns what was done, in one line; '' when there is no such frame.
+    /// Flips a few bits in one durable WAL frame, chosen by `seed`, on an in-memory disk. Returns a
+    /// one-line description, or an empty string if there is no such frame.
     ///
-    /// Throws ERAFT_DATA_LOCKED while the disk is open.
+    /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
     pub fn rot_memory(name: String, seed: f64) -> Result<String, ErrorCode> {
         engine::rot_memory(&name, integer("seed", seed)?).map_err(to_js)
     }
 
-    /// Names this engine within the process, for `attach`.
+    /// Identifies this engine within the process, for `attach`.
     #[napi(getter)]
     pub fn token(&self) -> u32 {
         self.attachment.engine().token()
     }
 
-    /// Whose folder this is.
+    /// Returns the identity of the data directory.
     #[napi(catch_unwind)]
     pub fn identity(&self) -> Result<EngineIdentity, ErrorCode> {
         let identity = self.attachment.identity().map_err(to_js)?;
@@ -159,7 +164,8 @@ impl Engine {
         Ok(EngineIdentity::new(identity, drawn))
     }
 
-    /// What log and store held when the folder was opened. Empty for a new folder.
+    /// Returns the state of each group at the time the directory was opened. Empty for a new
+    /// directory.
     #[napi(catch_unwind)]
     pub fn groups(&self) -> Vec<EngineGroup> {
         self.attachment
@@ -169,48 +175,53 @@ impl Engine {
             .collect()
     }
 
-    /// Marks the folder as one that may have promised something; durable on return. Blocks: once in a replica's life,
-    /// before its first vote or acknowledgement.
+    /// Durably clears the `uninitialized` flag. Blocks. Called once in a node's life, before its
+    /// first vote or acknowledgement.
     #[napi(catch_unwind)]
     pub fn set_member_known(&self) -> Result<(), ErrorCode> {
         self.attachment.set_member_known().map_err(to_js)
     }
 
-    /// The number of this opening of the folder, 16 hexadecimal digits: no other has it. Zeros when opened without `repair`.
+    /// Returns the id of the current incarnation as 16 hexadecimal digits. All zeros if
+    /// incarnations are not tracked.
     #[napi(catch_unwind)]
     pub fn opening(&self) -> Result<String, ErrorCode> {
         let opening = self.attachment.opening().map_err(to_js)?;
         Ok(format!("{opening:016x}"))
     }
 
-    /// Was that an opening of this folder?
+    /// Returns true if the id is a past or current incarnation of this data directory.
     #[napi(catch_unwind)]
     pub fn has_opening(&self, opening: String) -> Result<bool, ErrorCode> {
         let opening = u64::from_str_radix(&opening, 16)
-            .map_err(|_| refused(format!("'{opening}' is no opening: 16 hexadecimal digits")))?;
+            .map_err(|_| refused(format!("invalid incarnation id '{opening}': expected 16 hexadecimal digits")))?;
         self.attachment.has_opening(opening).map_err(to_js)
     }
 
-    /// What `setNotes` was last given, in this opening or an earlier one.
+    /// Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation.
     #[napi(catch_unwind)]
     pub fn notes(&self) -> Result<Uint8Array, ErrorCode> {
         self.attachment.notes().map(Uint8Array::new).map_err(to_js)
     }
 
-    /// Keeps what was noted of other replicas: on disk soon, and without a word about it.
+    /// Stores an opaque record about the other nodes. It is persisted in the background, without a
+    /// completion notification.
     #[napi(catch_unwind)]
     pub fn set_notes(&self, notes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
         self.attachment.set_notes(&notes).map_err(to_js)
     }
 
-    /// This folder may have forgotten promises: each opening tells it as `EngineGroup.damaged`, until `setRepaired`. On disk soon.
+    /// Records that this data directory may have been rolled back. Every later start reports the
+    /// reason in `EngineGroup.damaged`, until `setRepaired` has been called for each group.
+    /// Persisted in the background.
     #[napi(catch_unwind)]
     pub fn set_doubt(&self, why: String) -> Result<(), ErrorCode> {
         self.attachment.set_doubt(&why).map_err(to_js)
     }
 
-    /// Lets `onProgress` be called again, and writes into `out`: durable, failed, diskFull, syncPendingMicros,
-    /// resultsBytes, answersBytes, logBytes, storeBytes, queuedBytes, applyRuns, flushRuns, durableVotes, births.
+    /// Re-arms `onProgress`, and writes these numbers into `out`: durable, failed, diskFull,
+    /// syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes, queuedBytes,
+    /// applyRuns, flushRuns, durableVotes, splitCount.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
         let p: Progress = self.attachment.poll();
@@ -229,21 +240,21 @@ impl Engine {
             number(p.durable_votes),
             number(p.births),
         ];
-        // SAFETY: as in `convert::room`; this is the only range of the call.
+        // SAFETY: see `convert::output_slice`. This call takes no other buffer.
         let place = unsafe { out.as_mut() }.get_mut(..numbers.len());
         place
-            .ok_or_else(|| refused(format!("poll writes {} numbers", numbers.len())))?
+            .ok_or_else(|| refused(format!("poll needs an output array of {} numbers", numbers.len())))?
             .copy_from_slice(&numbers);
         Ok(())
     }
 
-    /// The message of the error that `poll` reports as failed; null while all is well.
+    /// Returns the message of the failure that `poll` reports, or null while the engine is healthy.
     #[napi(catch_unwind)]
     pub fn failure(&self) -> Option<String> {
         self.attachment.failure().map(|error| error.message)
     }
 
-    /// Numbers for metrics. Allocates.
+    /// Returns statistics for metrics. Allocates.
     #[napi(catch_unwind)]
     pub fn stats(&self) -> Result<EngineStats, ErrorCode> {
         self.attachment
@@ -252,19 +263,20 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Stepped mode: one unit of work. False: idle.
+    /// Runs one unit of work in stepped mode. Returns false if the engine is idle.
     #[napi(catch_unwind)]
     pub fn step(&self) -> Result<bool, ErrorCode> {
         self.attachment.step().map_err(to_js)
     }
 
-    /// Stepped mode: the time by which views of scans grow old, in ms.
+    /// Sets the simulated clock in stepped mode. It drives the expiry of read snapshots.
     #[napi(catch_unwind)]
     pub fn set_now(&self, ms: f64) -> Result<(), ErrorCode> {
         self.attachment.set_now(integer("ms", ms)?).map_err(to_js)
     }
 
-    /// In-memory disk: the power fails. What was not synced is lost or torn, as `seed` decides, and this engine is closed.
+    /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
+    /// or torn. In-memory disks only.
     #[napi(catch_unwind)]
     pub fn crash(&self, seed: f64) -> Result<(), ErrorCode> {
         self.attachment
@@ -273,7 +285,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// In-memory disk: the n-th file operation from now (1 = the next) fails.
+    /// Makes the n-th file operation from now fail (1 is the next one). In-memory disks only.
     #[napi(
         catch_unwind,
         ts_args_type = "n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"
@@ -284,7 +296,7 @@ impl Engine {
             "full" => Fault::Full,
             "short" => Fault::Short,
             "power-loss" => Fault::PowerLoss,
-            other => return Err(refused(format!("'{other}' is no fault"))),
+            other => return Err(refused(format!("unknown fault kind '{other}'"))),
         };
         self.attachment
             .engine()
@@ -292,7 +304,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// In-memory disk: see `limitMemory`.
+    /// Like `limitMemoryDisk`, for this engine's in-memory disk.
     #[napi(catch_unwind)]
     pub fn set_capacity(&self, bytes: f64) -> Result<(), ErrorCode> {
         self.attachment
@@ -301,8 +313,8 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Closes the engine for every attachment (called on what `open` gave), or lets go of it (on what `attach` gave).
-    /// Waits for the running sync and burst. Idempotent.
+    /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
+    /// only detaches that handle. Waits for any running sync and apply batch. Idempotent.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn close(&self) -> AsyncTask<CloseTask> {
         AsyncTask::new(CloseTask {

@@ -1,4 +1,4 @@
-//! `Engine`: groups come and go.
+//! The `Engine` methods for key ranges, transaction locks, splits and replica removal.
 
 use eraft_core::engine::ErrorCode;
 use eraft_core::store::{Birth, OpenLoan, Scope};
@@ -9,20 +9,20 @@ use napi_derive::napi;
 use crate::convert::{integer, number, to_js};
 use crate::engine::Engine;
 
-/// A group that a split has made here.
+/// A group that a split has created on this node.
 #[napi(object)]
 pub struct EngineBirth {
     pub group: u32,
     /// The group that was split.
     pub parent: u32,
-    /// Of the split record: the new log begins behind it.
+    /// The index of the split entry. The child's log starts after it.
     pub index: f64,
     pub term: f64,
-    /// Its log time, ms.
+    /// The log time of the split entry, in milliseconds.
     pub time: f64,
-    /// The last revision that was taken before.
+    /// The last revision assigned before the split.
     pub revision: f64,
-    /// The ConfState with which the group begins.
+    /// The child's initial ConfState.
     pub conf: Uint8Array,
 }
 
@@ -40,16 +40,16 @@ impl From<Birth> for EngineBirth {
     }
 }
 
-/// Which keys a group has.
+/// A group's key range and size.
 #[napi(object)]
 pub struct EnginePlace {
-    /// The first key; empty: from the first of all.
+    /// The inclusive lower bound. Empty means unbounded.
     pub start: Uint8Array,
-    /// Behind the last key; empty: to the last of all.
+    /// The exclusive upper bound. Empty means unbounded.
     pub end: Uint8Array,
-    /// The rows are the cluster's own, and not those of clients.
+    /// True if the group holds system keys rather than client data.
     pub system: bool,
-    /// What keys and values take on disk, about.
+    /// The approximate size of the keys and values on disk.
     pub bytes: f64,
 }
 
@@ -64,15 +64,15 @@ impl From<(Scope, u64)> for EnginePlace {
     }
 }
 
-/// Keys that a group has lent or borrowed.
+/// A transaction lock in which a group is the participant or the coordinator.
 #[napi(object)]
 pub struct EngineLoan {
     pub name: Uint8Array,
-    /// The group that has borrowed them.
+    /// The coordinator's group id.
     pub home: u32,
-    /// The least of them, as far as this group knows them.
+    /// The lowest locked key recorded in this group.
     pub first: Uint8Array,
-    /// The greatest.
+    /// The highest locked key recorded in this group.
     pub last: Uint8Array,
 }
 
@@ -88,45 +88,46 @@ impl From<OpenLoan> for EngineLoan {
     }
 }
 
-/// A replica that was removed from this node.
+/// The tombstone of a replica that was removed from this node.
 #[napi(object)]
 pub struct EngineRemoved {
     pub group: u32,
-    /// Its id; those of the group with lower ones are gone as well.
+    /// The replica's id. The tombstone also covers the group's lower replica ids.
     pub replica: f64,
 }
 
 #[napi]
 impl Engine {
-    /// Which keys the group has; null: it has no state here. Allocates.
+    /// Returns the group's key range and size, or null if it has no state on this node. Allocates.
     #[napi(catch_unwind)]
     pub fn place(&self, group: u32) -> Result<Option<EnginePlace>, ErrorCode> {
         let place = self.attachment.place(group).map_err(to_js)?;
         Ok(place.map(EnginePlace::from))
     }
 
-    /// What the group has lent and borrowed, as applied. Allocates.
+    /// Returns the group's applied transaction locks. Allocates.
     #[napi(catch_unwind)]
     pub fn loans(&self, group: u32) -> Result<Vec<EngineLoan>, ErrorCode> {
         let loans = self.attachment.loans(group).map_err(to_js)?;
         Ok(loans.into_iter().map(EngineLoan::from).collect())
     }
 
-    /// Groups that splits have made since the opening, each told once. Allocates.
+    /// Returns the groups that splits have created since the previous call. Allocates.
     #[napi(catch_unwind)]
     pub fn births(&self) -> Result<Vec<EngineBirth>, ErrorCode> {
         let births = self.attachment.births().map_err(to_js)?;
         Ok(births.into_iter().map(EngineBirth::from).collect())
     }
 
-    /// Has a split that `place` may have shown made a group that `births` has not told yet?
+    /// Returns true if a split, which `descriptor` may already reflect, has created a group that
+    /// `takeSplitChildren` has not returned yet.
     #[napi(catch_unwind)]
     pub fn is_birth_due(&self) -> Result<bool, ErrorCode> {
         self.attachment.is_birth_due().map_err(to_js)
     }
 
-    /// This node's replica of the group is gone for ever, and all with lower ids. An answer without bytes comes under `tag` when that is
-    /// durable.
+    /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
+    /// the given one. An empty response with `tag` arrives when the removal is durable.
     #[napi(catch_unwind)]
     pub fn remove_group(&self, group: u32, replica: f64, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
@@ -134,7 +135,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// All that were ever removed. Allocates.
+    /// Returns the tombstones of all removed replicas. Allocates.
     #[napi(catch_unwind)]
     pub fn removed_groups(&self) -> Result<Vec<EngineRemoved>, ErrorCode> {
         let removed = self.attachment.removed().map_err(to_js)?;

@@ -1,12 +1,13 @@
-//! The border to JavaScript: the only crate that names N-API.
+//! The native boundary: the only crate that uses N-API.
 //!
-//! In:   numbers, and byte ranges that JavaScript lends for the length of one call.
-//! Out:  numbers, and bytes written into room that JavaScript lends. No objects on hot paths.
-//! Not:  decisions. Each export is a few lines over `eraft_core::engine::Attachment`.
+//! Input: numbers, and buffers that are borrowed from JavaScript for the duration of one call.
+//! Output: numbers, and bytes written into borrowed buffers. Hot paths create no objects.
+//! Out of scope: logic. Each export is a thin wrapper around `eraft_core::engine::EngineHandle`.
 //! May import: `eraft_core`.
 //!
-//! No reference to a JavaScript value lives in a static or on another thread, except one weak threadsafe function for
-//! each attachment. Errors carry a code of `ts/base/errors.ts` as `code`. Start at `engine.rs`.
+//! No reference to a JavaScript value is kept in a static or on another thread, except for one weak
+//! threadsafe function per handle. Errors have a code from `ts/base/errors.ts` as their `code`.
+//! Start reading at `engine.rs`.
 
 mod convert;
 mod engine;
@@ -14,7 +15,7 @@ mod groups;
 mod log;
 mod machine;
 mod options;
-pub mod processors; // nothing in Rust calls its functions
+pub mod processors; // public to avoid dead-code warnings
 mod recovery;
 #[cfg(target_os = "linux")]
 mod shortages;

@@ -1,4 +1,4 @@
-//! `Engine`: the methods of the log.
+//! The `Engine` methods for the log.
 
 use eraft_core::engine::ErrorCode;
 use eraft_core::record::{self, Header};
@@ -11,12 +11,13 @@ use crate::convert::{Thrown, integer, number, range, refused, room, to_js};
 use crate::engine::Engine;
 use crate::recovery::EngineDurable;
 
-/// Numbers that `inspect` writes for one record.
+/// The count of numbers that `inspect` writes per record.
 const INSPECTED: usize = 8;
 
 #[napi]
 impl Engine {
-    /// Checks the CommandBatch bytes[start..end): its number of top-level commands, or -(wire number of the error).
+    /// Validates the CommandBatch in bytes[start..end). Returns its number of top-level commands,
+    /// or the negated wire code of the error.
     #[napi(catch_unwind)]
     pub fn verify_batch(
         &self,
@@ -31,10 +32,11 @@ impl Engine {
         })
     }
 
-    /// Completes the record whose payload ends at `payloadEnd` of the slab: header and checksum go into the 56 bytes
-    /// from `start`, zeros behind the payload. Returns the end of the record, a multiple of 8 from `start`.
+    /// Completes a record in place. Its payload must already be in `slab`, ending at `payloadEnd`.
+    /// Writes the header and checksum into the 56 bytes at `start`, and pads the payload with zeros
+    /// to a multiple of 8. Returns the end offset of the record.
     #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // an object would cost more than the call
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn seal(
         &self,
         mut slab: Uint8ArraySlice<'_>,
@@ -63,20 +65,21 @@ impl Engine {
             payload.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
         let payload = payload.ok_or_else(|| {
             refused(format!(
-                "no record of kind {kind} spans {start}..{payload_end}"
+                "invalid record: kind {kind}, range {start}..{payload_end}"
             ))
         })?;
         let bytes = record::padded(payload);
         let room = room(&mut slab, start)?;
         let room = room
             .get_mut(..bytes)
-            .ok_or_else(|| refused(format!("the slab has no room for {bytes} bytes at {start}")))?;
+            .ok_or_else(|| refused(format!("the buffer is too small for {bytes} bytes at offset {start}")))?;
         record::seal_payload(room, payload, &header);
         Ok(start + bytes as u32)
     }
 
-    /// Checks the records slab[start..end) and writes eight numbers for each into `out`: index, term, time,
-    /// firstRevision, count, bytes, kind, group. Returns their number, or -1 - offset (from `start`) of the first bad one.
+    /// Validates the records in slab[start..end), and writes eight numbers per record into `out`:
+    /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
+    /// or -1 - n if the record at offset n from `start` is invalid.
     #[napi(catch_unwind)]
     pub fn inspect(
         &self,
@@ -87,8 +90,8 @@ impl Engine {
     ) -> Result<i64, ErrorCode> {
         let mut rest = range(&slab, start, end)?;
         let whole = rest.len();
-        // SAFETY: as in `convert::room`; a Float64Array and a Uint8Array over the same memory are excluded by ts/storage,
-        // which allocates `out` by itself.
+        // SAFETY: see `convert::output_slice`. `out` does not overlap `slab`, because ts/storage
+        // allocates it separately.
         let out = unsafe { out.as_mut() };
         let mut count = 0;
         while !rest.is_empty() {
@@ -98,7 +101,7 @@ impl Engine {
             let header = view.header();
             let place = out.get_mut(count * INSPECTED..(count + 1) * INSPECTED);
             let place =
-                place.ok_or_else(|| refused(format!("no room for more than {count} records")))?;
+                place.ok_or_else(|| refused(format!("the output array has space for only {count} records")))?;
             place.copy_from_slice(&[
                 number(header.index),
                 number(header.term),
@@ -115,11 +118,13 @@ impl Engine {
         Ok(count as i64)
     }
 
-    /// Queues hard states (quadruples group, term, vote, commit), then the sealed records slab[start..end), as one unit.
-    /// Copied before this returns. Returns the ticket: durable when `poll` reports it. Nothing is written before `write`,
-    /// unless the log is at work anyhow.
+    /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
+    /// records in slab[start..end), as one WAL submission. The data is copied. Returns the WAL
+    /// sequence number, which `poll` reports once it is durable. Call `write` to start the write; a
+    /// WAL thread that is already busy may pick it up earlier.
     ///
-    /// Throws ERAFT_OVERLOADED (records only, nothing queued), ERAFT_FAILED, ERAFT_CLOSED, ERAFT_BAD_REQUEST.
+    /// Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
+    /// ERAFT_CLOSED, ERAFT_BAD_REQUEST.
     #[napi(catch_unwind)]
     pub fn submit(
         &self,
@@ -131,7 +136,7 @@ impl Engine {
     ) -> Result<f64, ErrorCode> {
         let states = hard_states
             .get(..hard_state_count as usize * 4)
-            .ok_or_else(|| refused("too few hard states".to_owned()))?;
+            .ok_or_else(|| refused("hardStates is shorter than hardStateCount requires".to_owned()))?;
         let states = states
             .chunks_exact(4)
             .map(hard_state)
@@ -142,13 +147,13 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Has the log's thread write what was submitted. Waits for nothing.
+    /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
     pub fn write(&self) -> Result<(), ErrorCode> {
         self.attachment.write().map_err(to_js)
     }
 
-    /// Queues a group's membership as of `index`. Returns the ticket.
+    /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
     #[napi(catch_unwind)]
     pub fn save_conf(
         &self,
@@ -162,8 +167,9 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Copies whole records [from, to] from memory to `out` at `outStart`, up to `maxBytes`, at least one. Returns the
-    /// bytes written; 0: not in memory; -n: n bytes of room are needed.
+    /// Copies the records `from` to `to` (inclusive) from memory into `out` at `outStart`: whole
+    /// records up to `maxBytes`, but at least one. Returns the bytes written, 0 if they are not in
+    /// memory, or -n if n bytes of space are needed.
     #[napi(catch_unwind)]
     pub fn read_tail(
         &self,
@@ -186,7 +192,8 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// The same from disk, checksums verified; the records come through `answers`, under `tag`.
+    /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
+    /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn fetch(
         &self,
@@ -202,7 +209,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Nobody needs entries up to `index` any more. Never goes past what the store has flushed.
+    /// Allows log compaction up to `index`. Compaction never passes the store's flushed index.
     #[napi(catch_unwind)]
     pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
         self.attachment
@@ -210,7 +217,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// What a crash now would leave of the group's log, as far as completed syncs tell. Allocates.
+    /// Returns the part of the group's log that completed syncs have made durable. Allocates.
     #[napi(catch_unwind)]
     pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
         self.attachment
@@ -219,13 +226,14 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// The group holds everything again that it may have acknowledged before its log was damaged. Durable on return. Blocks.
+    /// Records durably that log repair has restored everything that the group may have
+    /// acknowledged. Blocks.
     #[napi(catch_unwind)]
     pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
         self.attachment.set_repaired(group).map_err(to_js)
     }
 
-    /// The index before the first one that the log still holds.
+    /// Returns the index just before the first entry that the log still holds.
     #[napi(catch_unwind)]
     pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
         self.attachment.compacted(group).map(number).map_err(to_js)

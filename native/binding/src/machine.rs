@@ -1,4 +1,4 @@
-//! `Engine`: the methods of the state machine.
+//! The `Engine` methods for the state machine.
 
 use eraft_core::engine::{ErrorCode, Hex, ReadOutcome};
 use napi::Result;
@@ -11,10 +11,11 @@ use crate::recovery::EngineDigest;
 
 #[napi]
 impl Engine {
-    /// Evaluates committed and durable records up to `to`, in order, for their results. True: done, inline. False: queued, and
-    /// `onProgress` tells.
+    /// Executes the committed, durable entries up to index `to`, and queues their results. Returns
+    /// true if this finished inline. Otherwise the work is queued, and `onProgress` reports its
+    /// completion.
     ///
-    /// Throws ERAFT_BAD_REQUEST for an index that is not on this disk.
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
     pub fn evaluate(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
         self.attachment
@@ -22,10 +23,11 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Applies committed and durable records up to `to`, in order: evaluates and writes them. True: done, inline, which is
-    /// tried only if `is_urgent`. False: queued; `applied` tells.
+    /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
+    /// Returns true if they are written when the call returns; an inline write is attempted only if
+    /// `isUrgent`. Otherwise the work is queued, and `applied` shows its progress.
     ///
-    /// Throws ERAFT_BAD_REQUEST for an index that is not on this disk.
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
     pub fn apply(
         &self,
@@ -43,23 +45,26 @@ impl Engine {
         applied.map_err(to_js)
     }
 
-    /// Has the apply thread begin with what `apply` has queued without urgency. Waits for nothing.
+    /// Wakes the apply thread to start the non-urgent work that `apply` has queued. Does not wait.
     #[napi(catch_unwind)]
     pub fn write_late(&self) -> Result<(), ErrorCode> {
         self.attachment.write_late().map_err(to_js)
     }
 
-    /// Takes results of evaluated records, in log order: { index u64, term u64, batches u32, bytes u32, group u32, zero u32 },
-    /// then for each batch { length u32, zero u32, ResultBatch, padding to 8 }. Returns the bytes written, whole records
-    /// only; 0: none; -n: n bytes of room are needed.
+    /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
+    /// term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
+    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
+    /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
     #[napi(catch_unwind)]
     pub fn results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
         Ok(self.attachment.results(room(&mut out, out_start)?))
     }
 
-    /// Answers ReadBatches over one view: slab[start..end) and `out` hold { length u32, tag u32, bytes, padding to 8 }.
-    /// Returns the bytes written, for as many of the first batches as there is room for. One of length 0 is answered through
-    /// `answers`, over the same view. -n: the first needs n bytes of room, and nothing was done.
+    /// Runs ReadBatches on one read snapshot. Both slab[start..end) and `out` hold frames of {
+    /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
+    /// returns the bytes written. An empty output frame means that the response arrives later
+    /// through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
+    /// first response needs n bytes of space.
     #[napi(catch_unwind)]
     pub fn read(
         &self,
@@ -80,7 +85,8 @@ impl Engine {
         })
     }
 
-    /// One page of the ScanRequest slab[start..end); the ScanPage comes through `answers`, under `tag`.
+    /// Requests one page for the ScanRequest in slab[start..end). The ScanPage arrives through
+    /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn scan(
         &self,
@@ -95,7 +101,8 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// One page of the group's history; the ChangePage comes through `answers`, under `tag`.
+    /// Requests one page of the group's change log. The ChangePage arrives through `takeResponses`
+    /// with `tag`.
     #[napi(catch_unwind)]
     pub fn changes(
         &self,
@@ -106,7 +113,8 @@ impl Engine {
         self.attachment.changes(group, tag, &request).map_err(to_js)
     }
 
-    /// Passes about `bytes` of keys and values from `first` on. Their size and the last key come through `answers`, under `tag`.
+    /// Scans about `bytes` of keys and values, starting at the key `first`. Their live size and the
+    /// last key arrive through `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn weigh(
         &self,
@@ -120,20 +128,22 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`.
+    /// Searches for expired keys. A CommandBatch that deletes some of them arrives through
+    /// `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
         self.attachment.expired(group, tag).map_err(to_js)
     }
 
-    /// The log time before which no key of the group expires; Infinity: none ever does.
+    /// Returns the log time before which no key of the group expires, or Infinity if no key has a
+    /// TTL.
     #[napi(catch_unwind)]
     pub fn due_at(&self, group: u32) -> Result<f64, ErrorCode> {
         let due = self.attachment.due_at(group).map_err(to_js)?;
         Ok(due.map_or(f64::INFINITY, |time| time as f64))
     }
 
-    /// Adds what the group has applied now to the views of a cut.
+    /// Adds the group's applied state to a cross-shard snapshot.
     #[napi(catch_unwind)]
     pub fn pin_cut(&self, cut: f64, group: u32) -> Result<(), ErrorCode> {
         self.attachment
@@ -141,7 +151,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Releases the views of a cut. Unknown ones are fine.
+    /// Releases a cross-shard snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
     pub fn close_cut(&self, cut: f64) -> Result<(), ErrorCode> {
         self.attachment
@@ -149,7 +159,7 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Releases a pinned view of scans. Unknown ones are fine.
+    /// Releases a scan's read snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
     pub fn close_view(&self, view: f64) -> Result<(), ErrorCode> {
         self.attachment
@@ -157,16 +167,20 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Takes answers of `fetch`, `read` and `scan`: { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }.
-    /// A status other than 0 is the wire number of an error, and the bytes are its message. Returns the bytes written,
-    /// whole answers only; 0: none; -n: n bytes of room are needed.
+    /// Takes the responses to asynchronous requests such as `fetch`, `read` and `scan`. Each is {
+    /// length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is an
+    /// error's wire code, and the bytes are then its message. Only whole responses are written.
+    /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
+    /// needed.
     #[napi(catch_unwind)]
     pub fn answers(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
         Ok(self.attachment.answers(room(&mut out, out_start)?))
     }
 
-    /// A value from memory, as of now: its bytes written to `out`; -1 absent; -2 not in memory, or answered and not yet
-    /// written; -3 - n: n bytes of room are needed.
+    /// Reads a value from memory only, into `out`. Returns the value's length, or:
+    /// - -1 if the key does not exist;
+    /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
+    /// - -3 - n if `out` needs n bytes.
     #[napi(catch_unwind)]
     pub fn peek(
         &self,
@@ -180,25 +194,26 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// The last index evaluated.
+    /// Returns the index of the last executed entry.
     #[napi(catch_unwind)]
     pub fn evaluated(&self, group: u32) -> Result<f64, ErrorCode> {
         self.attachment.evaluated(group).map(number).map_err(to_js)
     }
 
-    /// The last index really applied.
+    /// Returns the index of the last entry written to RocksDB.
     #[napi(catch_unwind)]
     pub fn applied(&self, group: u32) -> Result<f64, ErrorCode> {
         self.attachment.applied(group).map(number).map_err(to_js)
     }
 
-    /// The last revision applied.
+    /// Returns the last applied revision.
     #[napi(catch_unwind)]
     pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
         self.attachment.revision(group).map(number).map_err(to_js)
     }
 
-    /// The id of the cluster, as applied: 32 hexadecimal digits; '' while it has none.
+    /// Returns the applied cluster id as 32 hexadecimal digits, or an empty string if the cluster
+    /// has no id yet.
     #[napi(catch_unwind)]
     pub fn cluster(&self, group: u32) -> Result<String, ErrorCode> {
         let cluster = self.attachment.cluster(group).map_err(to_js)?;
@@ -208,13 +223,15 @@ impl Engine {
         })
     }
 
-    /// The last index that the store has on disk: the log may be truncated up to there.
+    /// Returns the last index that the store has flushed to disk. The log may be compacted up to
+    /// it.
     #[napi(catch_unwind)]
     pub fn flushed(&self, group: u32) -> Result<f64, ErrorCode> {
         self.attachment.flushed(group).map(number).map_err(to_js)
     }
 
-    /// What to compare replicas by. Reads the whole group, from the disk where it is there.
+    /// Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
+    /// and may wait for the disk.
     #[napi(catch_unwind)]
     pub fn digest(&self, group: u32) -> Result<EngineDigest, ErrorCode> {
         let (applied, digest) = self.attachment.digest(group).map_err(to_js)?;
@@ -224,7 +241,7 @@ impl Engine {
         })
     }
 
-    /// Starts a flush of the store; `flushRuns` of `poll` counts those done.
+    /// Starts a flush of the store. `flushRuns` in `poll` counts completed flushes.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> Result<(), ErrorCode> {
         self.attachment.flush().map_err(to_js)

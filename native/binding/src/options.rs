@@ -1,4 +1,4 @@
-//! `EngineOptions`: all explicit; defaults and their documentation are in ts/storage/options.ts.
+//! `EngineOptions` and its validation.
 
 use std::path::PathBuf;
 
@@ -7,30 +7,35 @@ use napi_derive::napi;
 
 use crate::convert::{Thrown, integer, to_js};
 
-/// How `Engine.open` opens. Sizes in bytes. Every field is explicit: defaults are in ts/storage/options.ts.
+/// The options of `Engine.open`. Sizes are in bytes. All fields are required; the defaults are in
+/// ts/storage/options.ts.
 #[napi(object)]
 pub struct EngineOptions {
-    /// The data folder; created when absent.
+    /// The data directory, created if missing.
     pub dir: String,
-    /// 1 to 2^32 - 1; 0: whatever the folder holds, which must not be empty.
-    pub replica: u32,
-    /// 16 hexadecimal digits, of a folder that is formatted; '': drawn from `entropy`.
-    pub uid: String,
-    /// 32 hexadecimal digits: a hash of the cluster's name and members. '': whatever the folder holds, drawn from `entropy` when it is
+    /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
+    pub replica: u32,
+    /// The directory id to use when formatting, as 16 hexadecimal digits. An empty string derives
+    /// it from `entropy`.
+    pub uid: String,
+    /// A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
+    /// string accepts the stored value, or derives one from `entropy` when formatting.
     pub founders: String,
-    /// 64 hexadecimal digits of randomness, others at each opening.
+    /// 64 random hexadecimal digits, new at each start.
     pub entropy: String,
-    /// 'threads' or 'stepped'.
+    /// In 'stepped' mode no threads are started, and the caller drives all work through `step`.
     #[napi(ts_type = "'threads' | 'stepped'")]
     pub mode: String,
-    /// Name of an in-memory disk of this process; '' is the real file system.
+    /// The name of an in-memory disk. An empty string selects the real file system.
     pub memory: String,
-    /// Refuse a folder that holds no store.
+    /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
-    /// This replica has others, or may get some: note each opening.
+    /// Whether to record each start for rollback detection. Needed if the node has peers or may get
+    /// some.
     pub note_openings: bool,
-    /// Open a folder with a damaged log with what is left of it, instead of refusing it: see `EngineGroup.damaged`.
+    /// Whether to open a directory with a corrupt log, keeping the readable part. See
+    /// `EngineGroup.damaged`.
     pub repair: bool,
     pub segment_bytes: f64,
     pub tail_bytes: f64,
@@ -39,7 +44,6 @@ pub struct EngineOptions {
     pub poll_micros: f64,
     pub cache_bytes: f64,
     pub memtable_bytes: f64,
-    /// 'lz4', 'zstd' or 'none'.
     #[napi(ts_type = "'lz4' | 'zstd' | 'none'")]
     pub compression: String,
     pub read_threads: u32,
@@ -62,7 +66,7 @@ impl EngineOptions {
         let founders = match self.founders.as_str() {
             "" => None,
             text => Some(parse_id(text).ok_or_else(|| {
-                config(format!("founders is '{text}', not 32 hexadecimal digits"))
+                config(format!("bootstrapId must be 32 hexadecimal digits, got '{text}'"))
             })?),
         };
         let stepped = match self.mode.as_str() {
@@ -70,7 +74,7 @@ impl EngineOptions {
             "stepped" => true,
             other => {
                 return Err(config(format!(
-                    "mode is '{other}', and must be 'threads' or 'stepped'"
+                    "mode must be 'threads' or 'stepped', got '{other}'"
                 )));
             }
         };
@@ -80,7 +84,7 @@ impl EngineOptions {
             "none" => Compression::None,
             other => {
                 return Err(config(format!(
-                    "compression is '{other}', and must be 'lz4', 'zstd' or 'none'"
+                    "compression must be 'lz4', 'zstd' or 'none', got '{other}'"
                 )));
             }
         };

@@ -1,26 +1,29 @@
-//! What JavaScript cannot ask of the scheduler.
+//! CPU scheduling calls that Node.js does not offer. They support busy polling.
 
 use std::thread;
 
 use napi_derive::napi;
 
-/// Lets another thread have this processor, if one waits for it.
+/// Yields the CPU to another runnable thread, if there is one.
 #[napi(catch_unwind)]
 pub fn give_way() {
     thread::yield_now();
 }
 
-/// Whether this process may keep a processor busy at no cost to itself: it has several, and no quota that is less than all of them.
+/// Returns true if this process can busy-poll without slowing itself down: it has several CPUs, and
+/// no CPU quota below their number.
 #[napi(catch_unwind)]
 pub fn has_processors_to_spare() -> bool {
-    let usable = thread::available_parallelism().map_or(1, usize::from); // knows the quota of the control group
+    // respects the cgroup quota
+    let usable = thread::available_parallelism().map_or(1, usize::from);
     usable > 1 && usable >= allowed()
 }
 
-/// Those that it may run on.
+/// Returns the number of CPUs in this process's affinity mask.
 #[cfg(target_os = "linux")]
 fn allowed() -> usize {
-    // SAFETY: a `cpu_set_t` is an array of integers, for which zeros are valid; the kernel writes no more than the size it is told.
+    // SAFETY: a `cpu_set_t` is an array of integers, so all zeros is a valid value. The kernel
+    // writes at most the size passed to it.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::sched_getaffinity(0, size_of_val(&set), &raw mut set);

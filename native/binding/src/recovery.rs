@@ -1,4 +1,5 @@
-//! What opening found, and numbers for metrics: objects, because these calls are rare.
+//! The JavaScript objects that infrequent calls return: identity, recovered state, digests and
+//! statistics.
 
 use eraft_core::engine::{GroupRecovery, Hex, Identity, Stats};
 use eraft_core::wal::DurableGroup;
@@ -7,17 +8,18 @@ use napi_derive::napi;
 
 use crate::convert::number;
 
-/// Whose data folder this is.
+/// The identity of a data directory.
 #[napi(object)]
 pub struct EngineIdentity {
-    /// 32 hexadecimal digits: who may begin a cluster together has the same.
+    /// 32 hexadecimal digits. Equal on all nodes that may bootstrap a cluster together.
     pub founders: String,
     pub replica: u32,
-    /// 16 hexadecimal digits, drawn when the folder was formatted.
+    /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
     pub uid: String,
-    /// Has never voted or acknowledged anything.
+    /// True if the node has never voted or acknowledged an entry.
     pub blank: bool,
-    /// 32 hexadecimal digits, others at each opening: the id of a cluster that begins now, under this replica.
+    /// 32 random hexadecimal digits, new at each start. They become the cluster id if this node
+    /// bootstraps the cluster.
     pub drawn: String,
 }
 
@@ -33,7 +35,7 @@ impl EngineIdentity {
     }
 }
 
-/// What log and store held of one group when the folder was opened.
+/// The state of one group in the WAL and the store at startup.
 #[napi(object)]
 pub struct EngineGroup {
     pub group: u32,
@@ -43,46 +45,50 @@ pub struct EngineGroup {
     pub compacted_index: f64,
     pub compacted_term: f64,
     pub last_index: f64,
-    /// Pairs (first index, term), ascending, of compactedIndex + 1 to lastIndex.
+    /// Ascending (first index, term) pairs for the entries from compactedIndex + 1 to lastIndex.
     pub term_runs: Float64Array,
-    /// Bytes of each record of compactedIndex + 1 to lastIndex.
+    /// The size in bytes of each record from compactedIndex + 1 to lastIndex.
     pub sizes: Uint32Array,
-    /// Log time of the last record, ms.
+    /// The log time of the last entry, in milliseconds.
     pub last_time: f64,
-    /// The first revision that the next record may have.
+    /// The lowest revision that the next entry may use.
     pub next_revision: f64,
-    /// 0: no membership was saved.
+    /// The index of `conf`. Zero if no configuration was saved.
     pub conf_index: f64,
     pub conf: Option<Uint8Array>,
-    /// Those that records of the log hold behind it, committed or not, ascending.
+    /// The configuration entries in the log after `confIndex`, committed or not, in ascending
+    /// order.
     pub conf_records: Vec<EngineConf>,
     pub applied_index: f64,
     pub applied_revision: f64,
     pub flushed_index: f64,
-    /// The log was damaged, and nobody has called `setRepaired` since.
+    /// Set if the log was damaged and `setRepaired` has not been called since.
     pub damaged: Option<EngineDamage>,
 }
 
-/// A membership that a record of the log holds.
+/// A configuration entry in the log.
 #[napi(object)]
 pub struct EngineConf {
     pub index: f64,
     pub conf: Uint8Array,
 }
 
-/// What a damaged log may have held of a group, as far as it can be told.
+/// An estimate of what a group's log contained before it was damaged.
 #[napi(object)]
 pub struct EngineDamage {
-    /// Where and how the log was damaged, for people.
+    /// A human-readable description of the damage.
     pub description: String,
-    /// The highest index that anything shows to have been in the log or the store.
+    /// The highest index for which there is evidence in the log or the store.
     pub maybe_index: f64,
-    /// The highest term that anything shows, and the vote in it; what was recovered has them.
+    /// The highest term for which there is evidence; `maybeVote` is the vote in that term. The
+    /// recovered hard state includes both.
     pub maybe_term: f64,
     pub maybe_vote: f64,
-    /// False: entries or a vote beyond these numbers may have been lost with everything that told of them.
+    /// False if later entries or votes may have been lost without a trace, so that these numbers
+    /// are only lower bounds.
     pub known: bool,
-    /// At this opening the store held more than what was left of the log, which begins behind that now, with nothing in it.
+    /// True if the store was ahead of the salvaged log at this start. The log is now empty and
+    /// starts after the store's index.
     pub store_ahead: bool,
 }
 
@@ -134,13 +140,13 @@ impl From<&GroupRecovery> for EngineGroup {
     }
 }
 
-/// What a crash now would leave of a group's log, as far as completed syncs tell; it may leave more.
+/// The part of a group's log that completed syncs have made durable. A crash may preserve more.
 #[napi(object)]
 pub struct EngineDurable {
     pub term: f64,
     pub vote: f64,
     pub commit: f64,
-    /// First entry that is held; last + 1 when there is none.
+    /// The first index in the log, or `last` + 1 if the log is empty.
     pub first: f64,
     pub last: f64,
     pub last_term: f64,
@@ -159,16 +165,16 @@ impl From<DurableGroup> for EngineDurable {
     }
 }
 
-/// The state of a group, to compare replicas by.
+/// A hash of a group's state, for comparing replicas.
 #[napi(object)]
 pub struct EngineDigest {
-    /// The index that the state is applied to.
+    /// The applied index at which the hash was computed.
     pub applied: f64,
     /// 24 hexadecimal digits, equal on all replicas at this index.
     pub digest: String,
 }
 
-/// Numbers for metrics; counters count from the opening.
+/// Statistics for metrics. Counters start at zero when the engine is opened.
 #[napi(object)]
 pub struct EngineStats {
     pub log_bytes: f64,
@@ -177,7 +183,8 @@ pub struct EngineStats {
     pub log_tail_bytes: f64,
     pub sync_count: f64,
     pub sync_micros: f64,
-    /// Syncs by duration; `syncBucketMicros` has the upper bounds, the last bucket has none.
+    /// A histogram of sync durations. `syncBucketMicros` has the upper bounds; the last bucket is
+    /// unbounded.
     pub sync_buckets: Vec<f64>,
     pub sync_bucket_micros: Vec<f64>,
     pub store_bytes: f64,
@@ -188,12 +195,12 @@ pub struct EngineStats {
     pub store_compactions_running: f64,
     pub store_compaction_pending_bytes: f64,
     pub store_background_errors: f64,
-    /// Flushes refused by a full disk.
+    /// The number of flushes that failed because the disk was full.
     pub store_flush_refusals: f64,
     pub store_stalled: bool,
-    /// Pinned views of scans.
+    /// The number of read snapshots that scans have pinned.
     pub store_views: f64,
-    /// Absent while a burst is being applied.
+    /// The number of sessions. Absent while an apply batch is being processed.
     pub store_sessions: Option<f64>,
 }
 

@@ -1,4 +1,4 @@
-//! `Engine`: the methods of snapshots.
+//! The `Engine` methods for snapshots, backups, restore and unsafe recovery.
 
 use std::path::PathBuf;
 
@@ -13,25 +13,26 @@ use crate::engine::Engine;
 use crate::options::EngineOptions;
 use crate::tasks::{InspectTask, RecoverTask, RestoreTask};
 
-/// A complete snapshot in the folder.
+/// A complete snapshot in the data directory.
 #[napi(object)]
 pub struct EngineSnapshot {
-    /// 32 hexadecimal digits, drawn when it was made.
+    /// A random id, as 32 hexadecimal digits.
     pub id: String,
     pub index: f64,
     pub term: f64,
-    /// Pieces that travel, header and trailer included: 0 to chunks - 1.
+    /// The number of chunks to transfer. At this boundary the header and the trailer count as
+    /// chunks too.
     pub chunks: u32,
-    /// Of the whole file.
+    /// The size of the whole file.
     pub bytes: f64,
-    /// Log time of the last record in it, ms.
+    /// The log time of the last entry included, in milliseconds.
     pub time: f64,
-    /// The first revision that the record behind it may have.
+    /// The lowest revision that the next entry may use.
     pub next_revision: f64,
     pub conf_index: f64,
-    /// Empty: no membership was saved.
+    /// Empty if no configuration was saved.
     pub conf: Uint8Array,
-    /// The keys that it has, as of `EnginePlace`.
+    /// The key range, as in `EngineDescriptor`.
     pub start: Uint8Array,
     pub end: Uint8Array,
     pub system: bool,
@@ -59,22 +60,22 @@ impl From<SnapshotInfo> for EngineSnapshot {
 fn snapshot_id(text: &str) -> Thrown<SnapshotId> {
     parse_id(text).ok_or_else(|| {
         refused(format!(
-            "'{text}' is no id of a snapshot: 32 hexadecimal digits"
+            "invalid snapshot id '{text}': expected 32 hexadecimal digits"
         ))
     })
 }
 
 #[napi]
 impl Engine {
-    /// Has a snapshot of what is applied made, beside the work. An answer without bytes comes under `tag` when it is durable, or
-    /// when the latest one is of the present.
+    /// Creates a snapshot of the applied state in the background. An empty response with `tag`
+    /// arrives when it is durable, or immediately if the latest snapshot is up to date.
     #[napi(catch_unwind)]
     pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
         self.attachment.create_snapshot(group, tag).map_err(to_js)
     }
 
-    /// Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: nothing of it is written here. Its number comes under
-    /// `tag`: u32.
+    /// Opens a backup stream over the given cross-shard snapshot, or over the applied state if that
+    /// id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a u32.
     #[napi(catch_unwind)]
     pub fn open_stream(&self, group: u32, cut: f64, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
@@ -82,26 +83,28 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// The next bytes of stream `stream`, under `tag`; none when that was all.
+    /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
     #[napi(catch_unwind)]
     pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), ErrorCode> {
         self.attachment.read_stream(stream, tag).map_err(to_js)
     }
 
-    /// Nobody reads it any more. A stream that stays open keeps what is overwritten meanwhile on the disk.
+    /// Closes a stream. An open stream pins overwritten data on disk.
     #[napi(catch_unwind)]
     pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
         self.attachment.close_stream(stream).map_err(to_js)
     }
 
-    /// The snapshot of the group that was completed last, made here or received; null: there is none. Allocates.
+    /// Returns the snapshot that the group created or received most recently, or null if there is
+    /// none. Allocates.
     #[napi(catch_unwind)]
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
         let latest = self.attachment.latest_snapshot(group).map_err(to_js)?;
         Ok(latest.map(EngineSnapshot::from))
     }
 
-    /// Keeps a snapshot, however many are completed meanwhile, until `releaseSnapshot` was called as often. False: it is gone.
+    /// Protects a snapshot from deletion until a matching `releaseSnapshot`. Holds are counted.
+    /// Returns false if the snapshot no longer exists.
     #[napi(catch_unwind)]
     pub fn hold_snapshot(&self, id: String) -> Result<bool, ErrorCode> {
         self.attachment
@@ -116,7 +119,8 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Chunk `chunk` of a snapshot, checksum verified; its bytes come through `answers`, under `tag`.
+    /// Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
+    /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
@@ -124,10 +128,10 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// A snapshot is going to come, or to go on. The number of the chunk that is wanted comes under `tag`: u32; `chunks` when it is
-    /// complete and durable.
+    /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
+    /// chunk to send, as a u32. It equals `chunks` once the snapshot is complete and durable.
     #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // an object would cost more than the call
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn receive_snapshot(
         &self,
         group: u32,
@@ -150,10 +154,10 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Chunk `chunk` of what the group receives is slab[start..end). Copied before this returns; verified before it is written. Answered as
-    /// `receiveSnapshot`.
+    /// Copies slab[start..end) as one chunk of the snapshot that the group is receiving. The chunk
+    /// is verified before it is written. Responds like `receiveSnapshot`.
     #[napi(catch_unwind)]
-    #[allow(clippy::too_many_arguments)] // an object would cost more than the call
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn receive_chunk(
         &self,
         group: u32,
@@ -168,8 +172,9 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Puts a received snapshot in the place of what the group has, log and state. An answer without bytes comes under `tag` when
-    /// it is done and durable. `conf`: noted, with `confIndex`, instead of the snapshot's; empty: the snapshot's is.
+    /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
+    /// arrives when the install is durable. If `conf` is not empty, it and `confIndex` are recorded
+    /// instead of the snapshot's configuration.
     #[napi(catch_unwind)]
     pub fn install_snapshot(
         &self,
@@ -195,10 +200,11 @@ impl Engine {
             .map_err(to_js)
     }
 
-    /// Makes the folder of `options`, absent or empty, out of the snapshot `file`: for another cluster, with `conf` as its membership.
+    /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
+    /// cluster with the configuration `conf`.
     ///
-    /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for such a file, ERAFT_CONFIG for a folder that is not empty,
-    /// ERAFT_IO, ERAFT_DISK_FULL.
+    /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
+    /// a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn restore(
         file: String,
@@ -212,12 +218,14 @@ impl Engine {
         }))
     }
 
-    /// Makes a folder for another cluster, with `conf` as its membership, out of all that the open engine `token` holds,
-    /// committed or not. It takes the place of the engine's folder when that is opened the next time. Resolves with where
-    /// the old data are kept then. `snapshots`: those of the engine that go beyond the log of their group. Folder,
-    /// replica and founders of `options` are not used.
+    /// Unsafe recovery: builds the data directory of a new cluster, with the configuration `conf`,
+    /// from all data of the open engine `token`, committed or not. It replaces the engine's
+    /// directory at the next start. Resolves with the path at which the old data will be kept.
+    /// `snapshots` lists the engine's snapshots that are ahead of their group's log. The directory,
+    /// node id and bootstrap id in `options` are ignored.
     ///
-    /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing was changed.
+    /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
+    /// ERAFT_DISK_FULL; nothing is changed then.
     #[napi(catch_unwind, ts_return_type = "Promise<string>")]
     pub fn recover(
         token: u32,
@@ -234,9 +242,11 @@ impl Engine {
         }))
     }
 
-    /// What is in a snapshot, a log's folder or a data folder, without changing it: an object as JSON.
+    /// Describes a snapshot, a log directory or a data directory as a JSON object, without changing
+    /// it.
     ///
-    /// Rejects with ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO, ERAFT_CONFIG when the path is none of these.
+    /// Rejects with ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO, or ERAFT_CONFIG if the path
+    /// is none of these kinds.
     #[napi(catch_unwind, ts_return_type = "Promise<string>")]
     pub fn inspect_files(path: String) -> AsyncTask<InspectTask> {
         AsyncTask::new(InspectTask {

@@ -1,4 +1,5 @@
-//! Opening and closing block, so they run on Node's thread pool; a promise tells when they are done.
+//! Blocking operations that run on Node's thread pool and return promises: open, close, restore,
+//! recover and inspect.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -15,32 +16,33 @@ use napi::{Env, Error, JsError, Result, Task};
 use crate::convert::to_js;
 use crate::engine::Engine;
 
-/// The callback as something that any thread may call. Weak: it never keeps the process alive.
+/// Wraps the callback so that any thread can call it. It is weak, so it never keeps the process
+/// alive.
 pub fn notify_of(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
     let call = on_progress
         .build_threadsafe_function::<()>()
         .callee_handled::<false>()
         .weak::<true>()
         .build()?;
-    // A refusal means that the environment is closing: nobody is left to be told.
+    // The call fails only while the environment is shutting down, so the error is ignored.
     Ok(Box::new(move || {
         let _ = call.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }))
 }
 
-/// Runs what may panic where a panic would end the process.
+/// Runs `work` and converts a panic, which would otherwise abort the process, into an error.
 fn guarded<T>(
     work: impl FnOnce() -> std::result::Result<T, EngineError>,
 ) -> std::result::Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
         Err(EngineError::new(
             ErrorCode::Failed,
-            "a defect in the storage engine; see the standard error output",
+            "internal error in the storage engine; see stderr for details",
         ))
     })
 }
 
-/// The error as the promise rejects with it: an `Error` with our code.
+/// Converts the error into the `Error`, with an eraft `code`, that the promise rejects with.
 fn rejection(env: Env, error: EngineError) -> Error {
     let thrown: Unknown<'_> = JsError::from(to_js(error)).into_unknown(env);
     Error::from(thrown)
@@ -74,7 +76,8 @@ impl Task for OpenTask {
 
 pub struct CloseTask {
     pub attachment: Arc<Attachment>,
-    /// The opener closes the engine for everybody; others only let go of it.
+    /// True for the handle from `open`, which closes the engine for all handles. Other handles only
+    /// detach.
     pub owner: bool,
 }
 

@@ -1,15 +1,17 @@
-//! The log's writer beside the least that any log must do: write a record, sync, next.
+//! Benchmarks the WAL against a minimal baseline that writes and syncs one record at a time.
 //!
 //! ```text
 //! log_append DIR cached|direct BYTES SECONDS ROUNDS
 //! ```
-//! Appends records of BYTES bytes, one sync for each, by every system in turn, ROUNDS times SECONDS seconds. Each measurement
-//! is one line of JSON. `npm run bench:micro` runs this and compares.
+//! Each system below appends records of BYTES bytes, with one sync per record. The systems take
+//! turns of SECONDS seconds, for ROUNDS rounds. Each measurement is printed as one line of JSON.
+//! `npm run bench:micro` runs this program and compares the results.
 //!
-//! - `bare`: one thread, one file that was written before, `write` and `fdatasync` (direct: `O_DIRECT | O_DSYNC`).
-//! - `bare-fdatasync`: direct only, `O_DIRECT` and `fdatasync` as two calls.
-//! - `log`: `Wal` with its threads; the next record waits already when a sync ends, and no two share a sync.
-//! - `log-lone`: the same, but a record is submitted only when the one before is durable: one caller, awaited.
+//! - `bare`: one thread calls `write` and `fdatasync` on a preallocated file. In direct mode it
+//!   uses `O_DIRECT | O_DSYNC` instead.
+//! - `bare-fdatasync`: direct mode only; an `O_DIRECT` write followed by `fdatasync`.
+//! - `log`: the `Wal` with its threads. The next record is already queued when a sync ends.
+//! - `log-lone`: the same, but each record is submitted only after the previous one is durable.
 
 use std::error::Error;
 use std::fs::{File, OpenOptions};
@@ -30,7 +32,7 @@ const MIB: usize = 1 << 20;
 const BARE_BYTES: u64 = 256 << 20;
 const SEGMENT_BYTES: u64 = 64 << 20;
 const QUEUED: u64 = 4;
-/// As in `eraft serve`, writer and submitter look for work this long before they sleep.
+/// As in `eraft serve`, the writer and the submitter busy-poll this long before they sleep.
 const POLL: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(300);
 
@@ -75,7 +77,7 @@ fn parse(arguments: &[String]) -> Outcome<Plan> {
     let direct = match mode.as_str() {
         "cached" => false,
         "direct" => true,
-        _ => return Err(format!("{mode} is neither cached nor direct").into()),
+        _ => return Err(format!("invalid mode {mode}: expected cached or direct").into()),
     };
     Ok(Plan {
         dir: dir.into(),
@@ -86,7 +88,8 @@ fn parse(arguments: &[String]) -> Outcome<Plan> {
     })
 }
 
-/// Nanoseconds of each record: what `bare` and `log-lone` waited for it, and in `log` the time since the one before.
+/// Prints one measurement. `nanos` has one value per record: its latency, or for `log` the time
+/// since the previous record became durable.
 fn tell(round: u32, system: &str, mut nanos: Vec<u64>) {
     let total: u64 = nanos.iter().sum();
     nanos.sort_unstable();
@@ -103,20 +106,20 @@ fn tell(round: u32, system: &str, mut nanos: Vec<u64>) {
     );
 }
 
-/// Write, sync, next; round and round in one file that was written before.
+/// Writes and syncs records one at a time, cycling through one preallocated file.
 struct Bare {
     file: File,
     buffer: Vec<u8>,
-    /// Where the aligned part of `buffer` begins.
+    /// Offset of the aligned part of `buffer`.
     start: usize,
     bytes: usize,
     offset: u64,
-    /// The write itself is durable on return.
+    /// True if the file uses `O_DSYNC`, so that no separate sync is needed.
     synced: bool,
 }
 
 impl Bare {
-    /// `dsync` counts in direct mode only.
+    /// `dsync` has an effect only in direct mode.
     fn open(plan: &Plan, dsync: bool) -> Outcome<Self> {
         let path = plan.dir.join(format!("bare-{dsync}"));
         write_file(&path)?;
@@ -177,18 +180,21 @@ fn direct_flag() -> Outcome<i32> {
 
 #[cfg(not(target_os = "linux"))]
 fn direct_flag() -> Outcome<i32> {
-    Err("direct needs Linux".into())
+    Err("direct mode requires Linux".into())
 }
 
-/// The log as it ships, but for one thing: a frame takes one record, so that each record has a sync of its own.
+/// The WAL in its production configuration, except that a frame holds one record, so that each
+/// record has its own sync.
 struct Log {
     wal: Wal,
     notified: Receiver<()>,
-    /// A notification is on its way: as in the engine, no second one goes out before it is looked at.
+    /// True while a notification is undelivered. As in the engine, no further one is sent until it
+    /// is consumed.
     pending: Arc<AtomicBool>,
     payload: Vec<u8>,
     last: u64,
-    /// The log is cut so often, in records, as the state machine would have it cut: its files are used again.
+    /// The number of records between compactions. Compacting makes the WAL recycle its files, as it
+    /// does in production.
     cut_every: u64,
 }
 
@@ -232,7 +238,7 @@ impl Log {
         })
     }
 
-    /// A record is durable as soon as the writer gets round to it: it never waits for the submitter.
+    /// Keeps `QUEUE_DEPTH` records queued, so that the writer never waits for the submitter.
     fn queued(&mut self, time: Duration) -> Outcome<Vec<u64>> {
         let mut nanos = Vec::new();
         let mut ticket = 0;
@@ -246,7 +252,7 @@ impl Log {
             self.notification()?;
             let now_durable = self.durable()?;
             if now_durable == durable {
-                continue; // about something else
+                continue; // the notification had another cause
             }
             let now = Instant::now();
             let count = now_durable - durable;

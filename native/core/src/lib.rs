@@ -1,17 +1,19 @@
-//! The hot path of eraft: log, state machine and the threads that serve them. Knows nothing of Node.
+//! eraft's storage engine: the WAL, the state machine and their threads. This crate does not depend
+//! on Node.js.
 //!
 //! ```text
-//! engine     one data folder: identity, lock, log, store, threads, completion queues
-//! ├── wal    the replicated log on disk: group commit, recovery, reads
-//! ├── store  the state machine on RocksDB: evaluation of commands, sessions, reads
-//! ├── snapshot  the state of a group as a file: made, verified, received
-//! ├── redis    what the commands of Redis mean, and Lua for its scripts
-//! ├── command  what a client may send: verified before it is proposed
-//! ├── record   the bytes of one log entry, the same on disk, on the wire and in apply
-//! ├── sys      the file system behind a trait, so that tests can break it
-//! └── panics   defects as errors
+//! engine        one data directory: identity, lock, WAL, store, threads, completion queues
+//! ├── wal       the write-ahead log: group commit, recovery, reads
+//! ├── store     the state machine on RocksDB: command execution, sessions, reads
+//! ├── snapshot  Raft snapshot files: creating, verifying and receiving them
+//! ├── redis     Redis commands and Lua scripts
+//! ├── command   client requests, which are validated before they are proposed
+//! ├── record    the encoding of one log entry, used on disk, on the wire and in apply
+//! ├── sys       a file system abstraction for fault injection
+//! └── panics    converts panics to errors
 //! ```
-//! Each module imports only from those below it. The fuzzers (`fuzz`, and `fuzz.rs` in each room) are no part of the addon.
+//! Each module imports only the modules listed below it. The fuzzers (`fuzz`, and each module's
+//! `fuzz.rs`) are not compiled into the addon.
 
 pub mod command;
 pub mod engine;

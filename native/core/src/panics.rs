@@ -1,9 +1,10 @@
-//! Panics as errors: a defect ends a piece of work, never the process.
+//! Converts panics to errors, so that a bug fails one operation instead of the whole process.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs `work`; if it panics, the error is what the panic says. The caller sees to it that nothing half changed is used again.
+/// Runs `work`, and returns the panic message as an error if it panics. The caller must not reuse
+/// any state that `work` may have left inconsistent.
 pub(crate) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|payload| text(&*payload))
 }
@@ -11,6 +12,6 @@ pub(crate) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
 fn text(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| payload.downcast_ref::<&str>().copied())
-        .unwrap_or("a panic without a text")
+        .unwrap_or("panic without a message")
         .to_owned()
 }

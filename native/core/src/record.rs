@@ -1,40 +1,42 @@
-//! One log entry as bytes: the same on the leader's disk, on the peer wire, on the follower's disk and in apply.
+//! The encoding of one log entry. The same bytes are used on the leader's disk, on the wire, on the
+//! follower's disk and in apply.
 //!
-//! In:   a payload and the facts of its entry (`seal`), or bytes from a disk or a peer (`parse`, `records`).
-//! Out:  sealed bytes; views that borrow them. Nothing is copied.
-//! Not:  what a payload means (`command`), where records lie on a disk (`wal`).
+//! `seal` fills in the header and checksum of a record. `parse` and `records` verify bytes from a
+//! disk or a peer, and return views without copying. The leader computes the checksum once, and it
+//! is verified on every receipt and every disk read.
+//!
+//! The `command` module interprets payloads, and the `wal` module stores records.
+//!
 //! May import: nothing of this crate.
-//!
-//! The checksum is made once, by the leader, and checked at every hop and every read.
 
 use std::iter::FusedIterator;
 
-/// Bytes before the payload.
 pub const RECORD_HEADER_BYTES: usize = 56;
 /// Records start and end at multiples of this.
 pub const RECORD_ALIGN: usize = 8;
-/// Largest payload. Equals `LIMITS.entryBytesMax` of `ts/base/limits.ts`.
+/// The maximum payload size. Must equal `LIMITS.entryBytesMax` in `ts/base/limits.ts`.
 pub const RECORD_PAYLOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Largest whole record.
+/// The maximum size of a record, including its header.
 pub const RECORD_BYTES_MAX: usize = padded(RECORD_PAYLOAD_BYTES_MAX);
-/// The version of the layout below.
+/// The version of the layout that `seal_payload` documents.
 pub const RECORD_VERSION: u8 = 1;
 
-/// A new leader's empty entry.
+/// The no-op entry that a new leader appends.
 pub const KIND_BLANK: u8 = 1;
-/// Command batches of clients.
+/// Batches of client commands.
 pub const KIND_COMMANDS: u8 = 2;
 /// A new configuration: the payload is a `ConfState`.
 pub const KIND_CONF: u8 = 3;
-/// The group parts with some of its keys, or all: see `command::Split`.
+/// A split, in which the group gives up some or all of its keys. See `command::Split`.
 pub const KIND_SPLIT: u8 = 4;
-/// Of a `ConfState`, wherever it stands.
+/// The maximum size of an encoded `ConfState`.
 pub const CONF_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN));
 const _: () = assert!(RECORD_BYTES_MAX < u32::MAX as usize);
 
-/// The facts of an entry. `kind` is never 0; `time` is log time in milliseconds; `count` is the number of commands.
+/// An entry's metadata. `kind` is never 0, `time` is log time in milliseconds, and `count` is the
+/// number of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     pub kind: u8,
@@ -47,53 +49,56 @@ pub struct Header {
 }
 
 impl Header {
-    /// The revision that the next record may start with.
+    /// Returns the first revision that the next record may use.
     pub fn next_revision(&self) -> u64 {
         self.first_revision.saturating_add(u64::from(self.count))
     }
 }
 
-/// Why bytes are not a record.
+/// The reason why a record cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("the record ends after {bytes} bytes, before its end")]
+    #[error("the record is truncated after {bytes} bytes")]
     Short { bytes: usize },
-    #[error("the record claims a payload of {bytes} bytes, more than {RECORD_PAYLOAD_BYTES_MAX}")]
+    #[error("the record's payload length is {bytes} bytes; the limit is {RECORD_PAYLOAD_BYTES_MAX}")]
     TooLarge { bytes: usize },
-    #[error("the record's checksum is {found:#010x}, its bytes give {computed:#010x}")]
+    #[error("the record's checksum does not match: stored {found:#010x}, computed {computed:#010x}")]
     Checksum { found: u32, computed: u32 },
     #[error("the record has version {found}; this eraft reads version {RECORD_VERSION}")]
     Version { found: u8 },
-    #[error("the record has kind 0, or a reserved field or padding that is not zero")]
+    #[error("the record has kind 0, or a non-zero reserved field or padding")]
     Reserved,
 }
 
-/// The whole size of a record with such a payload: header, payload, padding.
+/// Returns the size of a record with the given payload size, including the header and padding.
 pub const fn padded(payload_bytes: usize) -> usize {
     (RECORD_HEADER_BYTES + payload_bytes).next_multiple_of(RECORD_ALIGN)
 }
 
-/// Fills in the header and checksum of `record`, whose payload stands at `RECORD_HEADER_BYTES` already.
+/// Fills in the header, padding and checksum of `record`. The payload must already be at offset
+/// `RECORD_HEADER_BYTES`.
 ///
 /// ```text
 /// 0        4        8         9      10      12      16      24     32     40               48      52     56
 /// | crc32c | length | version | kind | flags | group | index | term | time | first revision | count | zero | payload … | zero … |
 /// ```
-/// Little-endian. `length` counts the payload alone; `crc32c` covers all that follows it, padding too. `kind` is never
-/// 0, so prepared zeros never read as a record. `record` is one whole record: `payload_bytes` of payload, then padding.
+/// Integers are little-endian. `length` is the size of the payload only. `crc32c` covers all
+/// following bytes, including the padding. `kind` is never 0, so the zeros of a preallocated file
+/// never parse as a record.
 ///
-/// Panics if `record.len()` is not `padded(payload_bytes)`, or the payload is too large, or `kind` is 0.
+/// Panics if `record.len()` is not `padded_size(payload_bytes)`, if the payload is too large, or if
+/// `kind` is 0.
 pub fn seal_payload(record: &mut [u8], payload_bytes: usize, header: &Header) {
     assert!(
         payload_bytes <= RECORD_PAYLOAD_BYTES_MAX,
-        "payload of {payload_bytes} bytes"
+        "the payload of {payload_bytes} bytes exceeds RECORD_PAYLOAD_BYTES_MAX"
     );
     assert_eq!(
         record.len(),
         padded(payload_bytes),
-        "a record is exactly one payload long"
+        "the buffer must have the padded size of the record"
     );
-    assert!(header.kind != 0, "kind 0 is the absence of a record");
+    assert!(header.kind != 0, "a record's kind must not be 0");
     record[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
     record[8] = RECORD_VERSION;
     record[9] = header.kind;
@@ -110,18 +115,19 @@ pub fn seal_payload(record: &mut [u8], payload_bytes: usize, header: &Header) {
     record[0..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// `seal_payload` for a payload that needs no padding: its length is a multiple of `RECORD_ALIGN`, as that of every
-/// commands payload is. The header's room is the first `RECORD_HEADER_BYTES` of `record`.
+/// Like `seal_payload`, for a payload whose length is a multiple of `RECORD_ALIGN`, which is true
+/// of every `KIND_COMMANDS` payload. The first `RECORD_HEADER_BYTES` of `record` receive the
+/// header.
 pub fn seal(record: &mut [u8], header: &Header) {
     assert!(
         record.len() >= RECORD_HEADER_BYTES,
-        "no room for a header in {} bytes",
+        "a buffer of {} bytes is too small for a record header",
         record.len()
     );
     seal_payload(record, record.len() - RECORD_HEADER_BYTES, header);
 }
 
-/// A new sealed record with a copy of `payload`.
+/// Builds a sealed record with a copy of `payload`.
 pub fn build(payload: &[u8], header: &Header) -> Vec<u8> {
     let mut record = vec![0; padded(payload.len())];
     record[RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + payload.len()].copy_from_slice(payload);
@@ -137,7 +143,6 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// The entry's facts.
     pub fn header(&self) -> Header {
         Header {
             kind: self.bytes[9],
@@ -150,23 +155,24 @@ impl<'a> RecordView<'a> {
         }
     }
 
-    /// What the entry carries, without padding.
+    /// Returns the payload, without padding.
     pub fn payload(&self) -> &'a [u8] {
         &self.bytes[RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + self.payload_bytes]
     }
 
-    /// The whole record, header and padding included.
+    /// Returns the whole record, including the header and padding.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The checksum in the header.
+    /// Returns the checksum that is stored in the header.
     pub fn checksum(&self) -> u32 {
         u32_at(self.bytes, 0)
     }
 }
 
-/// The record at the front of `bytes`, its checksum verified. More may follow it.
+/// Parses the record at the start of `bytes` and verifies its checksum. Ignores any bytes after the
+/// record.
 pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     let view = frame(bytes)?;
     let computed = crc32c::crc32c(&view.bytes[4..]);
@@ -179,17 +185,19 @@ pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     check_fixed(view)
 }
 
-/// `parse` without computing the checksum: for bytes that this process has sealed or parsed before.
+/// Like `parse`, but skips the checksum. Use it only for bytes that this process has already sealed
+/// or verified.
 pub fn parse_trusted(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     check_fixed(frame(bytes)?)
 }
 
-/// The records in `bytes`, one after the other, each verified by `parse`. Ends after the first error.
+/// Iterates over the records in `bytes`, verifying each with `parse`. Stops after the first error.
 pub fn records(bytes: &[u8]) -> Records<'_> {
     Records { rest: bytes, parse }
 }
 
-/// `records` without computing checksums: for bytes that this process has sealed or parsed before.
+/// Like `records`, but skips the checksums. Use it only for bytes that this process has already
+/// sealed or verified.
 pub fn records_trusted(bytes: &[u8]) -> Records<'_> {
     Records {
         rest: bytes,
@@ -197,7 +205,7 @@ pub fn records_trusted(bytes: &[u8]) -> Records<'_> {
     }
 }
 
-/// Iterator of `records` and `records_trusted`.
+/// The iterator returned by `records` and `records_trusted`.
 pub struct Records<'a> {
     rest: &'a [u8],
     parse: fn(&[u8]) -> Result<RecordView<'_>, RecordError>,
@@ -221,7 +229,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl FusedIterator for Records<'_> {}
 
-/// Finds the extent of the first record, and nothing more.
+/// Finds the end of the first record. Validates only its length.
 fn frame(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     if bytes.len() < RECORD_HEADER_BYTES {
         return Err(RecordError::Short { bytes: bytes.len() });
@@ -241,7 +249,8 @@ fn frame(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     }
 }
 
-/// The version comes after the checksum: a flipped bit is damage, not a newer eraft.
+/// Checks the version, the kind and the reserved bytes. `parse` calls it after verifying the
+/// checksum, so that a flipped bit is reported as corruption and not as a newer format.
 fn check_fixed(view: RecordView<'_>) -> Result<RecordView<'_>, RecordError> {
     let bytes = view.bytes;
     if bytes[8] != RECORD_VERSION {

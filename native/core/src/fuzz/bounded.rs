@@ -1,11 +1,12 @@
-//! The targets without libFuzzer: the corpus, each of its inputs cut at every byte, and random edits from a seed.
+//! Runs the fuzz targets in `cargo test`, without libFuzzer. The inputs are the corpus, every
+//! prefix of each corpus input, and seeded random mutations.
 
 use super::*;
 use crate::engine::Hex;
 use crate::panics::caught;
 use crate::sys::Random;
 
-/// Each of them is kept if the decoder accepts it, so inputs get far from their sample.
+/// Each mutation is kept if the decoder accepts it, so a sequence can move far from its sample.
 const EDITS_IN_A_WALK: usize = 32;
 
 macro_rules! tests {
@@ -47,10 +48,10 @@ fn fuzz(decoder: &Decoder, seed: u64, walks: usize) {
     let name = decoder.name;
     let run = |input: &[u8]| {
         caught(|| decoder.run(input))
-            .unwrap_or_else(|why| panic!("{why}\nfor test/fuzz/corpus.txt: {name}:{}", Hex(input)))
+            .unwrap_or_else(|why| panic!("{why}\nadd this line to test/fuzz/corpus.txt: {name}:{}", Hex(input)))
     };
     for (number, sample) in (decoder.samples)().iter().enumerate() {
-        assert!(run(sample), "{name} refuses its sample {number}");
+        assert!(run(sample), "{name} rejects its sample {number}");
     }
     let corpus = decoder.corpus();
     for input in &corpus {
@@ -72,6 +73,6 @@ fn fuzz(decoder: &Decoder, seed: u64, walks: usize) {
     }
     assert!(
         accepted >= walks / 20,
-        "{name} accepts hardly any edit: is a checksum not repaired?"
+        "{name} accepts almost no mutated input; check that its fuzzer recomputes all checksums"
     );
 }

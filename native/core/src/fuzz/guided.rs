@@ -1,4 +1,5 @@
-//! A target under libFuzzer. The first byte of an input chooses the decoder. test/fuzz/libfuzzer.ts reads what is printed here.
+//! Runs a fuzz target under libFuzzer. The first byte of each input selects the decoder.
+//! test/fuzz/libfuzzer.ts parses the output that this file prints.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,13 +8,14 @@ use std::time::Duration;
 use super::{Target, edit};
 use crate::sys::Random;
 
-/// Of processor time for one input: a process that is stopped or starved does not hang.
+/// The time limit for one input. It counts CPU time, so a stopped or starved process is not
+/// reported as hanging.
 const HANG_SECONDS: i64 = 10;
 
 static EXECUTIONS: AtomicU64 = AtomicU64::new(0);
 static ACCEPTED: AtomicU64 = AtomicU64::new(0);
 
-/// Puts the corpus into the first folder that libFuzzer is given.
+/// Writes the corpus to the first directory in libFuzzer's arguments, and starts the hang detector.
 pub fn begin(target: Target) {
     let names: Vec<_> = target.iter().map(|decoder| decoder.name).collect();
     eprintln!("decoders: {}", names.join(" "));
@@ -25,7 +27,7 @@ pub fn begin(target: Target) {
             for (number, input) in decoder.corpus().iter().enumerate() {
                 let path = folder.join(format!("{}-{number}", decoder.name));
                 std::fs::write(path, [&[choice], &input[..]].concat())
-                    .expect("the folder takes it");
+                    .expect("cannot write to the corpus directory");
             }
         }
     }
@@ -34,7 +36,7 @@ pub fn begin(target: Target) {
     unsafe { libc::atexit(report) };
 }
 
-/// True: accepted.
+/// Runs one input. Returns true if the decoder accepts it.
 pub fn run(target: Target, input: &[u8]) -> bool {
     let (&choice, input) = input.split_first().unwrap_or((&0, &[]));
     EXECUTIONS.fetch_add(1, Relaxed);
@@ -43,7 +45,7 @@ pub fn run(target: Target, input: &[u8]) -> bool {
     is_accepted
 }
 
-/// Keeps the decoder and the length.
+/// Mutates an input without changing its length or its decoder byte.
 pub fn edit_in_place(input: &mut [u8], seed: u32) {
     let Some((_, input)) = input.split_first_mut() else {
         return;
@@ -63,7 +65,7 @@ fn watch() {
         if EXECUTIONS.load(Relaxed) != seen {
             (seen, since) = (EXECUTIONS.load(Relaxed), seconds());
         }
-        assert!(seconds() - since < HANG_SECONDS, "an input hangs");
+        assert!(seconds() - since < HANG_SECONDS, "an input exceeded the CPU time limit");
     }
 }
 

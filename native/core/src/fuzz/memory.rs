@@ -1,4 +1,4 @@
-//! Counts what each thread allocates.
+//! A global allocator that tracks each thread's memory usage.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -8,7 +8,8 @@ thread_local! {
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The most that `work` holds at once, in bytes. What C and C++ allocate is not seen.
+/// Runs `work`, and returns its result and its peak memory usage in bytes. Allocations in C and C++
+/// code are not counted.
 pub(super) fn peak_of<R>(work: impl FnOnce() -> R) -> (R, usize) {
     HELD.set(0);
     PEAK.set(0);
@@ -20,18 +21,18 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: the system's allocator does the work. Counting neither allocates nor panics.
+// SAFETY: all calls are forwarded to the system allocator. Counting neither allocates nor panics.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.set(HELD.get().saturating_add(layout.size()));
         PEAK.set(PEAK.get().max(HELD.get()));
-        // SAFETY: as the caller has promised.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         HELD.set(HELD.get().saturating_sub(layout.size()));
-        // SAFETY: as the caller has promised.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(block, layout) }
     }
 }

@@ -1,7 +1,8 @@
-//! Fuzzers for all that this crate decodes: docs/fuzzing.md. No part of the addon.
+//! Fuzzers for every decoder in this crate; see docs/fuzzing.md. They are not compiled into the
+//! addon.
 //!
-//! Each room has its own in `fuzz.rs`, where private decoders can be reached. `bounded` drives them in `cargo test`, `guided` under
-//! libFuzzer (native/fuzz).
+//! Each module has its fuzzers in its own `fuzz.rs`, which can access private decoders. `bounded`
+//! runs them in `cargo test`, and `guided` runs them under libFuzzer (native/fuzz).
 
 #[cfg(test)]
 mod bounded;
@@ -21,7 +22,8 @@ pub const FILES: Target = engine::fuzz::FILES;
 pub const SNAPSHOT: Target = &[snapshot::fuzz::PARTS];
 pub const ROWS: Target = store::fuzz::ROWS;
 pub const REDIS: Target = redis::fuzz::REDIS;
-/// What acts upon the decoded: with RocksDB, Lua or files, and slower for it.
+/// Fuzzers that also execute the decoded input, using RocksDB, Lua or files. They are slower than
+/// the others.
 pub const MACHINE: Target = &[
     store::fuzz::EVALUATE,
     store::fuzz::ANSWER,
@@ -31,18 +33,20 @@ pub const MACHINE: Target = &[
     snapshot::fuzz::FILE,
 ];
 
-/// Memory for each byte of input. LZ4 unpacks one byte to 255, and a buffer that grows is there twice.
+/// The memory that a decoder may allocate per byte of input. LZ4 can expand one byte to 255, and a
+/// growing buffer briefly exists twice.
 const GROWTH_MAX: usize = 1024;
 
 pub(crate) type Samples = Vec<Vec<u8>>;
 
 pub struct Decoder {
     name: &'static str,
-    /// Inputs that it accepts.
+    /// Returns valid sample inputs.
     samples: fn() -> Samples,
-    /// True: accepted. Panics when a property does not hold. May repair checksums first.
+    /// Decodes an input and returns true if it is accepted. Panics if an invariant is violated. May
+    /// first fix the input's checksums.
     check: fn(&mut [u8]) -> bool,
-    /// What it may allocate, however short the input is.
+    /// The memory that the decoder may allocate regardless of the input's size.
     spare_bytes: usize,
 }
 
@@ -71,16 +75,16 @@ impl Decoder {
         let (is_accepted, peak) = memory::peak_of(|| (self.check)(&mut input.to_vec()));
         assert!(
             peak <= self.spare_bytes + GROWTH_MAX * input.len(),
-            "{peak} bytes allocated for an input of {}",
+            "{peak} bytes allocated for an input of {} bytes",
             input.len()
         );
         is_accepted
     }
 
-    /// Its samples, then the inputs that once found a defect.
+    /// Returns the decoder's samples, followed by the inputs that found bugs in the past.
     fn corpus(&self) -> Samples {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../test/fuzz/corpus.txt");
-        let text = std::fs::read_to_string(path).expect("the corpus can be read");
+        let text = std::fs::read_to_string(path).expect("cannot read test/fuzz/corpus.txt");
         let own = text
             .lines()
             .filter_map(|line| line.strip_prefix(self.name)?.strip_prefix(':'));
@@ -100,7 +104,8 @@ pub(crate) fn length_at(bytes: &[u8], at: usize) -> Option<usize> {
     Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
 }
 
-/// Repairs a checksum, so that the input gets behind it. One that begins with 0xff stays: that is damage.
+/// Stores the correct checksum, so that a mutated input passes verification. A checksum whose first
+/// byte is 0xff is left unchanged, so that corruption is tested too.
 pub(crate) fn repair(bytes: &mut [u8], at: usize, checksum: u32) -> u32 {
     if bytes[at] != 0xff {
         bytes[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -108,19 +113,20 @@ pub(crate) fn repair(bytes: &mut [u8], at: usize, checksum: u32) -> u32 {
     checksum
 }
 
-/// The checksum stands before what it covers.
+/// Fixes a checksum in the first 4 bytes that covers the remaining bytes.
 pub(crate) fn repair_first(bytes: &mut [u8]) -> Option<u32> {
     let checksum = crc32c::crc32c(bytes.get(4..)?);
     Some(repair(bytes, 0, checksum))
 }
 
-/// The checksum stands behind what it covers.
+/// Fixes a checksum in the last 4 bytes that covers the preceding bytes.
 pub(crate) fn repair_last(bytes: &mut [u8]) -> Option<u32> {
     let at = bytes.len().checked_sub(4)?;
     Some(repair(bytes, at, crc32c::crc32c(&bytes[..at])))
 }
 
-/// A small change: mostly a number at an edge, in a place where one may stand.
+/// Applies one small mutation: overwrites a byte, writes an aligned boundary value, deletes a
+/// range, or splices in bytes from `other`.
 fn edit(input: &mut Vec<u8>, other: &[u8], below: &mut impl FnMut(usize) -> usize) {
     let at = below(input.len() + 1);
     let end = input.len().min(at + below(16));

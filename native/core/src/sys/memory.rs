@@ -1,17 +1,20 @@
-//! A file system in memory that behaves as badly as a disk may, and no worse.
+//! An in-memory file system that simulates the faults which a real disk may have and which eraft
+//! must survive:
 //!
-//! Survivable faults, hence injected:
-//! - at a crash any subset of the 512-byte sectors written since the file's last `sync` is there, each as it was at
-//!   some moment since then; sectors are never mixed, and synced ones never touched;
-//! - a length changed since the last `sync` may be any that the file had since then;
-//! - of the names created, renamed or removed since the folder's last `sync_dir`, any subset of the changes is there;
-//! - an operation fails, a write is short, the disk is full;
-//! - after a failed `sync` the bytes that it should have saved read back well, and may be gone after a crash whatever
-//!   succeeds later (as Linux does it: the pages are marked clean).
+//! - After a crash, each 512-byte sector written since the file's last `sync` holds any one of its
+//!   versions since that sync. Sector writes are atomic, and synced sectors never change.
+//! - After a crash, a file has any length that it had since its last `sync`.
+//! - After a crash, any subset of the creations, renames and removals since the directory's last
+//!   `sync_dir` has taken effect.
+//! - An operation fails, a write is short, or the disk is full.
+//! - After a failed `sync`, the unsynced bytes are still readable but may be lost in a crash, even
+//!   if a later `sync` succeeds. Linux behaves this way, because it marks the pages clean.
 //!
-//! What is durable stays as it is, unless a test rots it (`rot`): that is damage, and has to be found.
+//! Durable data changes only if a test calls `flip_bits`. That is corruption, which eraft must
+//! detect.
 //!
-//! Folders are durable at once: their loss is the loss of everything, which nobody survives.
+//! New directories are durable immediately. Losing one would lose all data, which no node can
+//! survive.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -22,80 +25,83 @@ use parking_lot::Mutex;
 use super::memory_state::{Disk, NameChange};
 use super::{File, FileSystem, Lock, Open};
 
-/// What happens at a chosen operation.
+/// A fault to inject into one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The device fails (`EIO`). A write may have written its first half; a sync has lost some of what it should save.
+    /// The device fails with `EIO`. A write stores only its first half, and a sync loses some of
+    /// the unsynced changes.
     Error,
-    /// No space (`ENOSPC`), whatever the operation.
+    /// The operation fails with `ENOSPC`.
     Full,
-    /// A write writes its first half only, and says so. Other operations go well.
+    /// A write stores its first half and returns that length. Other operations succeed.
     Short,
-    /// The power goes: this operation may or may not have happened, and every later one fails. Then call `crash`.
+    /// Power is lost. This operation may or may not take effect, and all later ones fail. Call
+    /// `crash` to get the resulting disk.
     PowerLoss,
 }
 
-/// A disk in memory; clones share it.
+/// An in-memory disk. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryFileSystem {
     disk: Arc<Mutex<Disk>>,
 }
 
 impl MemoryFileSystem {
-    /// An empty disk that never fails and never is full.
+    /// Creates an empty disk with unlimited capacity and no faults.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many operations were asked for so far, reads included.
+    /// Returns the number of operations so far, including reads.
     pub fn operations(&self) -> u64 {
         self.disk.lock().operations
     }
 
-    /// Lets operation number `operation` meet `fault`; the first of all is number 1.
+    /// Injects `fault` into the operation with the given number. Numbers start at 1.
     pub fn fail_at(&self, operation: u64, fault: Fault) {
         self.disk.lock().faults.insert(operation, fault);
     }
 
-    /// Limits the sum of the lengths of all files. `None`: unlimited.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk.lock().capacity = bytes;
     }
 
-    /// Sum of the lengths of all files.
+    /// Returns the total size of all files.
     pub fn used(&self) -> u64 {
         self.disk.lock().used()
     }
 
-    /// The files on the disk, by path.
+    /// Returns the paths of all files.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.disk.lock().names.keys().cloned().collect()
     }
 
-    /// Whether somebody holds a lock file on it.
+    /// Returns true if any lock file is held.
     pub fn is_locked(&self) -> bool {
         !self.disk.lock().locked.is_empty()
     }
 
-    /// The medium rots: the bits of `mask` change in one byte, as reads see it and as a crash leaves it. No operation.
+    /// Simulates bit rot: flips the bits of `mask` in one byte, in both the cached and the durable
+    /// contents. Does not count as an operation.
     ///
-    /// Panics if the file has no such durable byte.
+    /// Panics if the file has no durable byte at `offset`.
     pub fn rot(&self, path: &Path, offset: u64, mask: u8) {
         let mut disk = self.disk.lock();
         let inode = disk.names[path];
         disk.inodes[inode].rot(offset as usize, mask);
     }
 
-    /// What a machine finds when it starts after a crash now: everything synced, and of the rest what `seed` says.
-    /// This disk stays as it is.
+    /// Returns a copy of the disk as it would be after a power loss: all synced data, and a subset
+    /// of the unsynced changes chosen by `seed`.
     pub fn crash(&self, seed: u64) -> Self {
         Self {
             disk: Arc::new(Mutex::new(self.disk.lock().crashed(seed))),
         }
     }
 
-    /// A copy of what reads see now, all of it durable: the disk after a clean stop, or after the end of the process
-    /// alone.
+    /// Returns a copy of the disk in which all changes are durable, as after a clean shutdown or a
+    /// process crash without power loss.
     pub fn copy(&self) -> Self {
         Self {
             disk: Arc::new(Mutex::new(self.disk.lock().settled())),
@@ -181,7 +187,7 @@ impl FileSystem for MemoryFileSystem {
         lost
     }
 
-    /// No operation: nothing is asked of the device.
+    /// Does not count as an operation, because it does not access the device.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         let disk = self.disk.lock();
         match disk.names.get(path) {
@@ -284,7 +290,8 @@ impl File for MemoryFile {
             Some(Fault::Short) => bytes.truncate(half),
             Some(Fault::Full) => return Err(io::ErrorKind::StorageFull.into()),
             Some(fault) => {
-                // After a power loss the whole write is left in the cache: `crash` decides what was saved.
+                // On power loss the whole write reaches the cache, and `crash` decides how much of
+                // it survives.
                 bytes.truncate(if fault == Fault::PowerLoss {
                     bytes.len()
                 } else {

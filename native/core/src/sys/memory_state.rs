@@ -1,4 +1,5 @@
-//! The disk under `MemoryFileSystem`: what reads see, what is durable, and the changes between the two.
+//! The state of a `MemoryFileSystem`: the cached contents, the durable contents, and the unsynced
+//! changes between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::Fault;
 
-/// What a disk writes as a whole.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
-/// A change to the names of a folder, not yet durable.
+/// A directory change that is not durable yet.
 #[derive(Clone)]
 pub(super) enum NameChange {
     Create {
@@ -26,7 +27,7 @@ pub(super) enum NameChange {
     },
 }
 
-/// A file's bytes: as reads see them, as they are durable, and what was done in between, in order.
+/// A file: the contents that reads see, the durable contents, and the unsynced changes in order.
 #[derive(Clone, Default)]
 pub(super) struct Inode {
     pub(super) content: Vec<u8>,
@@ -36,7 +37,7 @@ pub(super) struct Inode {
 
 #[derive(Clone)]
 enum Change {
-    /// Bytes within one sector.
+    /// A write within one sector.
     Write {
         offset: usize,
         bytes: Vec<u8>,
@@ -70,7 +71,7 @@ impl Disk {
         }
     }
 
-    /// Counts an operation and tells which fault it meets.
+    /// Counts an operation and returns the fault to inject into it, if any.
     pub(super) fn next_fault(&mut self) -> io::Result<Option<Fault>> {
         if self.power_lost {
             return Err(Self::device_error());
@@ -81,7 +82,7 @@ impl Disk {
         Ok(fault)
     }
 
-    /// Counts an operation that changes nothing when it fails.
+    /// Starts an operation that has no effect if it fails.
     pub(super) fn begin(&mut self) -> io::Result<()> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(()),
@@ -89,7 +90,8 @@ impl Disk {
         }
     }
 
-    /// Counts an operation that a power loss may leave done: the inner result is what to return after doing it.
+    /// Starts an operation that may take effect despite a power loss. On `Ok`, the caller performs
+    /// the operation and then returns the inner result.
     pub(super) fn begin_change(&mut self) -> io::Result<io::Result<()>> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(Ok(())),
@@ -116,7 +118,7 @@ impl Disk {
             .map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
 
-    /// Writes what fits; `StorageFull` if nothing does.
+    /// Writes as many bytes as fit. Fails with `StorageFull` if none fit.
     pub(super) fn write(&mut self, inode: usize, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         let length = self.inodes[inode].content.len() as u64;
         let end_max = length.saturating_add(self.room());
@@ -158,7 +160,7 @@ impl Disk {
         }
     }
 
-    /// A failed sync: some changes reach the disk, the others never will.
+    /// Simulates a failed sync: some pending changes become durable, and the others never will.
     pub(super) fn lose(&mut self, inode: usize) {
         let mut random = Random::new(self.operations);
         let file = &mut self.inodes[inode];
@@ -203,7 +205,7 @@ impl Disk {
         self.reborn(inodes, names)
     }
 
-    /// See `MemoryFileSystem::copy`.
+    /// See `MemoryFileSystem::clean_copy`.
     pub(super) fn settled(&self) -> Self {
         let contents = self.inodes.iter().map(|file| file.content.clone());
         self.reborn(contents.map(Inode::settled).collect(), self.names.clone())
@@ -230,13 +232,14 @@ impl Inode {
         }
     }
 
-    /// Changes the bits of `mask` in a byte that is durable.
+    /// Flips the bits of `mask` in a durable byte.
     pub(super) fn rot(&mut self, offset: usize, mask: u8) {
         self.durable[offset] ^= mask;
         self.content[offset] ^= mask;
     }
 
-    /// Writes within one sector. What is there already, read and durable, needs no change: zeros over zeros.
+    /// Writes within one sector. Skips a write that changes neither the cached nor the durable
+    /// contents, such as zeros over zeros.
     fn write_sector(&mut self, offset: usize, bytes: &[u8]) {
         let range = offset..offset + bytes.len();
         let durable = self.durable.get(offset..).unwrap_or_default();
@@ -251,7 +254,9 @@ impl Inode {
         }
     }
 
-    /// Durable bytes plus what chance saved of the rest.
+    /// Returns the durable contents with a random subset of the pending changes applied. The crash
+    /// mode selects all changes (0), none (1), a prefix (2), or each change with equal probability
+    /// (3).
     fn survivors(&self, random: &mut Random) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.pending.is_empty() {
@@ -259,7 +264,7 @@ impl Inode {
         }
         let mood = random.below(4);
         let cut = random.below(self.pending.len() as u64 + 1) as usize;
-        // Each sector stops in time at a moment of its own: the first change that it misses.
+        // Once a sector loses a change, it also loses all later changes.
         let mut stopped: BTreeSet<usize> = BTreeSet::new();
         for (position, change) in self.pending.iter().enumerate() {
             let sector = match change {
@@ -284,7 +289,8 @@ impl Inode {
 }
 
 impl Change {
-    /// A write past the end is lost with the length that would have held it.
+    /// Applies the change. A write past the end is dropped, because the length change that it
+    /// depends on was lost.
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             Change::Length(length) => bytes.resize(*length, 0),
@@ -327,7 +333,7 @@ impl NameChange {
     }
 }
 
-/// SplitMix64: what chance does to a disk, from a seed.
+/// A seeded SplitMix64 pseudo-random number generator.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -335,7 +341,7 @@ impl Random {
         Self(seed)
     }
 
-    /// 0 <= result < `bound`.
+    /// Returns a number in `0..bound`.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;

@@ -1,12 +1,11 @@
-//! The file system behind a trait, so that tests can break it.
+//! A file system abstraction that lets tests inject faults.
 //!
-//! In:   paths, offsets, bytes.
-//! Out:  bytes and `io::Error`s, as the operating system gives them. Nothing is tried again here.
-//! Not:  what the files mean (`wal`, `engine`), threads, clocks.
+//! `RealFileSystem` calls the operating system. `MemoryFileSystem` keeps everything in memory,
+//! loses unsynced data in a simulated crash, and fails operations on request. Both return plain
+//! `io::Error`s and know nothing about file contents. Start reading at the `File` and `FileSystem`
+//! traits.
+//!
 //! May import: nothing of this crate.
-//!
-//! `RealFileSystem` is the operating system's. `MemoryFileSystem` holds everything in memory, loses at a crash what was
-//! not synced, and fails where a test tells it to. Start with the two traits below.
 
 mod memory;
 mod memory_state;
@@ -24,85 +23,92 @@ pub(crate) use private::{make_private, restrict};
 pub use real::RealFileSystem;
 pub(crate) use shrinking::{PIECE_BYTES, Shrinking};
 
-/// How `FileSystem::open` opens.
+/// The mode for `FileSystem::open`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
     /// An existing file, for reading.
     Read,
     /// An existing file, for reading and writing.
     Write,
-    /// A file that must not exist yet, for reading and writing; only its owner may read it.
+    /// A new file, for reading and writing, with mode 0600. Fails if the file exists.
     Create,
-    /// `Write` past the page cache (`O_DIRECT`): offsets, lengths and addresses are multiples of `DIRECT_ALIGN`. Fails
-    /// with `InvalidInput` where the file system cannot.
+    /// Like `Write`, but bypasses the page cache (`O_DIRECT`). Offsets, lengths and addresses must
+    /// be multiples of `DIRECT_ALIGN`. Fails with `InvalidInput` if the file system does not
+    /// support it.
     Direct,
 }
 
-/// What `Open::Direct` aligns to.
+/// The alignment that `OpenMode::Direct` requires.
 pub const DIRECT_ALIGN: usize = 4096;
 
-/// An open file. Reads and writes name their offset, so one handle serves many threads.
+/// An open file. All reads and writes take an offset, so threads can share one handle.
 pub trait File: Send + Sync {
-    /// Bytes in the file.
+    /// Returns the file's size in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// True if the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Reads up to `buffer.len()` bytes; 0 at the end of the file. May be short.
+    /// Reads up to `buffer.len()` bytes and returns their number, which is zero at the end of the
+    /// file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes `parts` one behind the other. Returns how many bytes were written: may be short, never 0 of some.
+    /// Writes `slices` consecutively and returns the number of bytes written. The write may be
+    /// short, but writes at least one byte of a non-empty input.
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize>;
 
-    /// Makes the file so long. New bytes read as zeros.
+    /// Truncates or extends the file. New bytes read as zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 
-    /// Reserves space for the first `bytes` bytes and makes the file that long, where the file system can; else does
-    /// nothing. Fails with `StorageFull` if there is none.
+    /// Reserves disk space for the first `bytes` bytes and extends the file to that size. Does
+    /// nothing if the file system does not support it. Fails with `StorageFull` if there is not
+    /// enough space.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
-    /// Returns when every byte written before is durable (`fdatasync`). After an error nothing may be assumed of any
-    /// byte since the last success, and a later success proves nothing: the kernel has forgotten what it lost.
+    /// Makes all previous writes durable (`fdatasync`). After an error, any write since the last
+    /// successful sync may be lost. A later successful sync does not save it, because the kernel
+    /// has marked the pages clean.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Files and folders. A new, renamed or removed name is durable only after `sync_dir` of its folder.
+/// Operations on files and directories. Creating, renaming or removing a file is durable only after
+/// `sync_dir` on its directory.
 pub trait FileSystem: Send + Sync {
-    /// Creates a folder (0700) and those above it; one that exists already is fine.
+    /// Creates a directory and its parents with mode 0700. Succeeds if the directory exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// The names of the files in a folder, sorted.
+    /// Returns the sorted names of the files in a directory.
     fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
 
     /// Opens a file, or creates it.
     fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<dyn File>>;
 
-    /// Gives a file another name, atomically, replacing what had it.
+    /// Renames a file atomically, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a name; open handles stay usable.
+    /// Unlinks a file. Open handles remain usable.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Tells one file or folder from another that has taken its name: device and number. `NotFound` when there is none.
+    /// Returns the device and inode number, which reveal whether a path has been replaced. Fails
+    /// with `NotFound` if the path does not exist.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)>;
 
-    /// Makes the names in a folder durable.
+    /// Makes the entries of a directory durable.
     fn sync_dir(&self, folder: &Path) -> io::Result<()>;
 
-    /// Takes the lock file `path` and writes `text` into it, for people to read. The lock lasts until the result is
-    /// dropped or the process ends, however it ends.
+    /// Locks the file at `path` and writes the human-readable `text` into it. The lock is held
+    /// until the result is dropped or the process exits for any reason.
     ///
-    /// Fails with `WouldBlock` while another holds it; `read_file` then tells what that one wrote.
+    /// Fails with `WouldBlock` if the file is already locked. `read_file` then returns the holder's
+    /// text.
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>>;
 }
 
 /// A held lock; released on drop.
 pub trait Lock: Send + Sync {}
 
-/// Reads exactly `buffer.len()` bytes; `UnexpectedEof` if the file ends before.
+/// Reads exactly `buffer.len()` bytes. Fails with `UnexpectedEof` if the file is too short.
 pub fn read_exact_at(file: &dyn File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match file.read_at(offset, buffer) {
@@ -118,13 +124,14 @@ pub fn read_exact_at(file: &dyn File, mut offset: u64, mut buffer: &mut [u8]) ->
     Ok(())
 }
 
-/// Writes all of `parts`, going on after short writes. The operating system takes 1024 parts at a time.
+/// Writes all of `slices`, continuing after short writes. Each system call takes at most
+/// `SLICES_MAX` slices.
 pub fn write_all_at(
     file: &dyn File,
     mut offset: u64,
     mut parts: &mut [IoSlice<'_>],
 ) -> io::Result<()> {
-    IoSlice::advance_slices(&mut parts, 0); // drops empty parts at the front
+    IoSlice::advance_slices(&mut parts, 0); // drops leading empty slices
     while !parts.is_empty() {
         match file.write_at(offset, &parts[..parts.len().min(PARTS_MAX)]) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -142,22 +149,24 @@ pub fn write_all_at(
 /// IOV_MAX of Linux and macOS.
 const PARTS_MAX: usize = 1024;
 
-/// Bytes that may be written to the file system of `path`; None: it does not say. Quotas are not counted.
+/// Returns the available space on the file system that contains `path`, or `None` if it is unknown.
+/// Ignores quotas.
 pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
     let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).ok()?;
     let mut found = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: both pointers are valid for the call, which writes the whole of `found` when it returns 0.
+    // SAFETY: both pointers are valid for the call, which fully initializes `stats` when it returns
+    // 0.
     let found = unsafe {
         if libc::statvfs(path.as_ptr(), found.as_mut_ptr()) != 0 {
             return None;
         }
         found.assume_init()
     };
-    #[allow(clippy::useless_conversion)] // their types differ between platforms
+    #[allow(clippy::useless_conversion)] // the field types differ between platforms
     Some(u64::from(found.f_bavail) * u64::from(found.f_frsize))
 }
 
-/// The whole of a small file.
+/// Reads a whole file into memory.
 pub fn read_file(fs: &dyn FileSystem, path: &Path) -> io::Result<Vec<u8>> {
     let file = fs.open(path, Open::Read)?;
     let mut bytes = vec![0; file.len()? as usize];
@@ -165,8 +174,8 @@ pub fn read_file(fs: &dyn FileSystem, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Replaces the file at `path` by `bytes`: after a crash it holds the old bytes or the new ones, and the new ones if
-/// this has returned. Uses `<path>.tmp` beside it.
+/// Atomically and durably replaces the file at `path` with `bytes`, using `<path>.tmp`. A crash
+/// during the call leaves either the old or the new contents.
 pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = PathBuf::from(format!("{}.tmp", path.display()));
     match fs.remove(&temporary) {
@@ -177,11 +186,11 @@ pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io:
     write_all_at(&*file, 0, &mut [IoSlice::new(bytes)])?;
     file.sync()?;
     fs.rename(&temporary, path)?;
-    fs.sync_dir(path.parent().expect("a file has a folder"))
+    fs.sync_dir(path.parent().expect("a file path must have a parent directory"))
 }
 
-/// True for a shortage, which passes: of space, of a quota, of file descriptors, of memory. Nothing is wrong with the disk then, and
-/// the same may be tried again; unless it was a sync that failed.
+/// Returns true if the error means that disk space, quota, file descriptors or memory ran out. The
+/// disk itself is healthy, so the operation may be retried, unless it was an fsync.
 pub fn is_shortage(error: &io::Error) -> bool {
     let kinds = [
         io::ErrorKind::StorageFull,
@@ -191,7 +200,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
     kinds.contains(&error.kind()) || is_short_of_handles(error)
 }
 
-/// No file can be opened now. Others close theirs.
+/// Returns true if the process or the system has run out of file descriptors or kernel memory.
 fn is_short_of_handles(error: &io::Error) -> bool {
     let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM];
     error

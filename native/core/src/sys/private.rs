@@ -1,12 +1,13 @@
-//! RocksDB makes its folder and files with the umask of the process, which a library must not change. So its folder is closed
-//! to others before it has a file, and the files follow.
+//! Restricts the store's files to their owner. RocksDB creates files with the process's umask,
+//! which a library must not change. So eraft restricts the directory before it contains any file,
+//! and restricts the files afterward.
 
 use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Takes all rights to a folder and its files from everybody but their owner. What cannot be changed stays: some file
-/// systems have no modes, and the owner may be somebody else.
+/// Removes group and other permissions from a directory and its files. Errors are ignored, because
+/// some file systems have no modes and the files may belong to another user.
 pub(crate) fn make_private(folder: &Path) {
     if let Ok(of) = fs::metadata(folder) {
         restrict(folder, &of);
@@ -18,7 +19,7 @@ pub(crate) fn make_private(folder: &Path) {
     }
 }
 
-/// The same for one of them.
+/// Removes group and other permissions from one file or directory. Skips symbolic links.
 pub(crate) fn restrict(path: &Path, of: &Metadata) {
     let mode = of.permissions().mode();
     if mode & 0o077 != 0 && !of.is_symlink() {

@@ -1,4 +1,4 @@
-//! The operating system's file system (Linux; other Unixes without `O_DIRECT` and `fallocate`).
+//! The operating system's file system. `O_DIRECT` and `fallocate` are used only on Linux.
 
 use std::fs;
 use std::io::{self, IoSlice, Write};
@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use super::{File, FileSystem, Lock, Open, is_short_of_handles};
 
-/// Where no file can be opened, it is tried again as often, with such a pause: connections that come and go take descriptors, too.
+/// How often to try opening a file while file descriptors are exhausted. Short-lived connections
+/// also use descriptors, so the condition often passes.
 const OPENINGS_MAX: u32 = 100;
 const OPENING_PAUSE: Duration = Duration::from_millis(20);
-/// Of a folder that is to be synced: what was renamed in it cannot be taken back, so that this ends the replica if it fails.
+/// The limit for opening a directory in order to sync it. It is higher because a rename cannot be
+/// undone, so a failure here is fatal for the node.
 const SYNC_OPENINGS_MAX: u32 = 3_000;
 
 fn patiently<T>(times: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -27,7 +29,8 @@ fn patiently<T>(times: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     open()
 }
 
-/// Files are 0600 and never followed through a symbolic link; folders are 0700.
+/// Creates files with mode 0600 and directories with mode 0700. Refuses to open a file that is a
+/// symbolic link.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealFileSystem;
 
@@ -44,7 +47,7 @@ impl FileSystem for RealFileSystem {
         for entry in patiently(OPENINGS_MAX, || fs::read_dir(folder))? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
-                // A name that is not UTF-8 is none of ours.
+                // Skip names that are not UTF-8; eraft never creates them.
                 names.extend(entry.file_name().into_string().ok());
             }
         }
@@ -101,11 +104,13 @@ impl FileSystem for RealFileSystem {
             .mode(0o600)
             .custom_flags(libc::O_NOFOLLOW)
             .open(path)?;
-        // SAFETY: a system call on a descriptor that `file` owns and keeps open; it touches no memory of ours.
+        // SAFETY: `file` keeps the descriptor open during the call, and `flock` accesses no process
+        // memory.
         if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        // For people: a full disk must not keep anybody out. What is there is overwritten first, so that its block stays.
+        // The text is only informational, so ignore errors: a full disk must not prevent locking.
+        // Overwrite before truncating, so that the file keeps its allocated block.
         if file.write_all(text.as_bytes()).is_ok() {
             let _ = file.set_len(text.len() as u64);
         }
@@ -113,15 +118,17 @@ impl FileSystem for RealFileSystem {
     }
 }
 
-/// The lock belongs to the open file: the end of the process releases it, or dropping this.
+/// An `flock` lock. It is released on drop or when the process exits.
 struct RealLock(fs::File);
 
 impl Lock for RealLock {}
 
 impl Drop for RealLock {
-    /// Closing is not enough: a child that another thread has forked holds the same open file until it has reached exec.
+    /// Unlocks explicitly. Closing the file is not enough, because a child forked by another thread
+    /// shares the open file until it calls exec.
     fn drop(&mut self) {
-        // SAFETY: the descriptor is open as long as `self.0`; flock touches no memory of ours.
+        // SAFETY: `self.0` keeps the descriptor open during the call, and `flock` accesses no
+        // process memory.
         unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_UN) };
     }
 }
@@ -143,8 +150,8 @@ impl File for RealFile {
         }
         let offset = libc::off_t::try_from(offset).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let count = i32::try_from(parts.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        // SAFETY: `IoSlice` has the layout of `iovec` (std guarantees it), `parts` outlives the call, and the kernel
-        // only reads `count` of them and the bytes that they borrow.
+        // SAFETY: std guarantees that `IoSlice` has the layout of `iovec`. `slices` outlives the
+        // call, and the kernel only reads its `count` elements and the bytes that they borrow.
         let written = unsafe {
             libc::pwritev(
                 self.0.as_raw_fd(),
@@ -182,13 +189,15 @@ fn direct_flag() -> io::Result<i32> {
 #[cfg(target_os = "linux")]
 fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     let length = libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
-    // SAFETY: a system call on a descriptor that `file` owns and keeps open; it touches no memory of ours.
+    // SAFETY: `file` keeps the descriptor open during the call, and `fallocate` accesses no process
+    // memory.
     if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        Some(libc::EOPNOTSUPP | libc::ENOSYS) => Ok(()), // zeros will be written anyway
+        // the caller fills the file with zeros anyway
+        Some(libc::EOPNOTSUPP | libc::ENOSYS) => Ok(()),
         _ => Err(error),
     }
 }

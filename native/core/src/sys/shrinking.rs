@@ -1,13 +1,15 @@
-//! Files without a name, whose bytes go back to the file system a piece at a time.
+//! Frees the disk space of unlinked files gradually, by truncating them one chunk at a time.
 
 use std::collections::VecDeque;
 use std::io;
 
-/// What is given back at a time, or zeroed (`wal/spares.rs`). To free 64 MiB at once takes ext4 20 ms, and writes to every file
-/// wait meanwhile: those of the log, and of other replicas on the machine, which cut their logs at the same time.
+/// The number of bytes to free, or to zero (`wal/spares.rs`), in one step. Freeing 64 MiB at once
+/// takes 20 ms on ext4 and blocks writes to all files. That stalls the WALs of all nodes on the
+/// machine, which tend to compact their logs at the same time.
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;
 
-/// The oldest first, each with how long it still is. What is dropped here goes at once.
+/// A queue of open, unlinked files with their remaining sizes, oldest first. Dropping a file frees
+/// all its space at once.
 pub(crate) struct Shrinking<F> {
     files: VecDeque<(F, u64)>,
     set_len: fn(&F, u64) -> io::Result<()>,
@@ -25,24 +27,24 @@ impl<F> Shrinking<F> {
         self.files.is_empty()
     }
 
-    /// `file` has lost its last name, and has so many bytes.
+    /// Adds an unlinked file of size `bytes`.
     pub fn push(&mut self, file: F, bytes: u64) {
         self.files.push_back((file, bytes));
     }
 
-    /// All but the `count` newest go at once.
+    /// Closes all but the `count` newest files, which frees their space immediately.
     pub fn keep_newest(&mut self, count: usize) {
         let old = self.files.len().saturating_sub(count);
         self.files.drain(..old);
     }
 
-    /// A piece. False: nothing is left.
+    /// Truncates the oldest file by one chunk. Returns false if the queue is empty.
     pub fn give_back(&mut self) -> bool {
         let Some((file, bytes)) = self.files.front_mut() else {
             return false;
         };
         *bytes = bytes.saturating_sub(PIECE_BYTES);
-        // What cannot be shortened goes when it is closed.
+        // If truncation fails, closing the file frees its space.
         if *bytes == 0 || (self.set_len)(file, *bytes).is_err() {
             self.files.pop_front();
         }
