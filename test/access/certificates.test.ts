@@ -1,4 +1,4 @@
-// A client certificate in the place of a token.
+// Tests authentication with a client certificate instead of a token.
 import assert from 'node:assert/strict';
 import { Client } from '../../ts/client.js';
 import { FORBIDDEN, SMALL, UNKNOWN } from '../support/access-control.js';
@@ -7,7 +7,7 @@ import { storesTest } from '../support/stores.js';
 
 const GET = 'GET /v1/kv/a/1 HTTP/1.1\r\nHost: localhost\r\n\r\n';
 
-storesTest('a certificate speaks for the user of its name, if that user is to have one', async (open) => {
+storesTest('a client certificate authenticates the user that it names, only if that user has certificates enabled', async (open) => {
   const store = await open({ ...SMALL, auth: true, tls: await ofNode(1) });
   const { address, redisAddress = '' } = await store.serve({ listen: ANYWHERE, redis: ANYWHERE });
   await store.users.add('ada', { write: ['a/'], certificate: true });

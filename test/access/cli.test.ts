@@ -1,4 +1,4 @@
-// What an operator types.
+// Tests access control through the command line.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ import { Server } from '../support/server-process.js';
 const assertGolden = goldenFile(import.meta.url);
 
 test(
-  'users outlive SIGKILL, a new root token is the way back in, and no token is on the disk',
+  'after SIGKILL and a new root token, users persist, the old root token is invalid, and no token is on disk',
   { timeout: TEST_MS },
   () =>
     withFolder(async (folder) => {
@@ -58,7 +58,7 @@ test(
     }),
 );
 
-test('neither the printed configuration nor an error shows a token', { timeout: TEST_MS }, () =>
+test('neither --print-config nor an error message reveals a token', { timeout: TEST_MS }, () =>
   withFolder(async (cwd) => {
     const token = `SECRET${ROOT_TOKEN}`;
     writeFileSync(join(cwd, 'broken.json'), `{"rootToken": ${token}}`);

@@ -1,4 +1,4 @@
-// Users through the life of a cluster.
+// Tests users and tokens across restarts, joins, restores and recovery.
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -20,7 +20,7 @@ const assertGolden = goldenFile(import.meta.url);
 const ANYWHERE = { listen: '127.0.0.1:0' };
 const addressOf = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-/** As soon as the node has read its users. */
+/** Returns the HTTP status of /v1/whoami. Retries on 503, until the node has loaded its users. */
 async function statusAt(address: string | undefined, token?: string): Promise<number> {
   for (;;) {
     const { status } = await fetch(`http://${address}/v1/whoami`, { method: 'HEAD', headers: bearer(token) });
@@ -28,7 +28,7 @@ async function statusAt(address: string | undefined, token?: string): Promise<nu
   }
 }
 
-storesTest('access control is turned on node by node under writes, and holds without a majority', async (open, dir) => {
+storesTest('access control can be enabled by a rolling restart under load, and is enforced without a quorum', async (open, dir) => {
   const peers = { 1: await addressOf(), 2: await addressOf(), 3: await addressOf() };
   const endpoints = [await addressOf(), await addressOf(), await addressOf()];
   const start = async (i: number, auth: boolean): Promise<Store> => {
@@ -55,7 +55,7 @@ storesTest('access control is turned on node by node under writes, and holds wit
   await writer;
 
   await Promise.all(stores.flatMap(({ users, id }) => ['a', 'b', 'c'].map((name) => users.add(name + id, {}))));
-  assert.equal((await stores[0].users.list()).length, 10, 'changes that meet undo none');
+  assert.equal((await stores[0].users.list()).length, 10, 'concurrent user changes must not overwrite each other');
   const brief = await stores[0].users.issue('app');
   for (const address of endpoints) while ((await statusAt(address, brief.token)) !== 200);
   await stores[1].users.revoke('app', brief.id);
@@ -69,7 +69,7 @@ storesTest('access control is turned on node by node under writes, and holds wit
   assert.equal(await client.as('utf8', 'utf8').get('n', { consistency: 'stale' }), 'last');
 });
 
-guardedTest('a change that comes again does not bring a revoked token back', async ({ store, port, address }) => {
+guardedTest('a replayed issue request does not restore a revoked token', async ({ store, port, address }) => {
   await store.users.add('ada', {});
   const socket = await Messages.open(port, '/v1/ws', bearer(ROOT_TOKEN));
   socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
@@ -87,7 +87,7 @@ guardedTest('a change that comes again does not bring a revoked token back', asy
 
 for (const isSplit of [false, true]) {
   storesTest(
-    `users outlive snapshot, join, restore and recovery: ${isSplit ? 'several shards' : 'one shard'}`,
+    `users survive a snapshot, a join, a restore and a recovery: ${isSplit ? 'several shards' : 'one shard'}`,
     async (open, dir) => {
       const at = (name: string) => ({ ...SMALL, dir: join(dir, name), auth: true });
       const first = await open({ ...at('first'), listen: await addressOf() });
@@ -108,12 +108,13 @@ for (const isSplit of [false, true]) {
       };
       await writeFile(join(dir, 'backup'), first.backup());
       const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
-      assertMentions(stdout, 2); // the number of keys, which leaves out the row of the users
+      assertMentions(stdout, 2); // The key count, which excludes the system key that stores the users.
       const restored = await open({ ...at('restored'), listen: await addressOf() });
       const address = await check(restored);
       if (isSplit) await restored.cluster.split('k');
 
-      // The log of a restored store does not have the users: they come by a snapshot, and are read without a leader.
+      // The log of a restored store does not contain the users. The joining node receives them in a snapshot, and can
+      // load them without a leader.
       const joined = { ...at('joiner'), listen: await addressOf() };
       const joiner = await open({ ...joined, join: address, joinToken: admin });
       await check(joiner);
@@ -127,7 +128,7 @@ for (const isSplit of [false, true]) {
 }
 
 storesTest(
-  'a node that was away takes nothing for the leader from those who were removed meanwhile',
+  'a restarted node with an outdated user list serves only stale reads until a leader updates it',
   async (open, dir) => {
     const peers = { 1: await addressOf(), 2: await addressOf(), 3: await addressOf() };
     const start = (id: number) => open({ ...SMALL, dir: join(dir, `${id}`), id, peers, auth: true });
@@ -152,7 +153,7 @@ storesTest(
   },
 );
 
-guardedTest('nobody changes users behind its own removal', async (node) => {
+guardedTest('a user change that is queued after the removal of its author is not applied', async (node) => {
   const { users } = await node.client(await tokenOf(node.store, 'eve', { admin: true }));
   await Promise.allSettled([users.remove('eve'), users.add('back', { admin: true })]);
   assert.deepEqual(await node.store.users.list(), []);

@@ -1,4 +1,4 @@
-// Every door, with every kind of key that must not open it.
+// Tests authentication and permissions on every protocol, with valid and invalid tokens.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -49,7 +49,10 @@ const HTTP = {
   'GET /v1/whoami': [...READERS, 'monitor', 'other'],
 };
 
-/** Those that are no good would be an administrator's. */
+/**
+ * Creates a valid token for each role, and invalid tokens: missing, altered, hashed, expired and revoked. The invalid
+ * ones derive from the admin user, so accepting one would grant every permission.
+ */
 async function keysOf({ store, passTime }: Guarded) {
   await store.put('a/1', 'x');
   const good = {
@@ -68,7 +71,7 @@ async function keysOf({ store, passTime }: Guarded) {
 
 for (const server of FRONTS) {
   guardedTest(
-    `HTTP and WebSocket let each do what its role says, and strangers nothing: ${server}`,
+    `HTTP and WebSocket enforce each role and reject invalid tokens: ${server}`,
     async (node) => {
       const { good, bad } = await keysOf(node);
       for (const [request, allowed] of Object.entries(HTTP)) {
@@ -117,7 +120,7 @@ for (const server of FRONTS) {
   );
 }
 
-guardedTest('only an administrator has a node join, at either port', async (node, open, dir) => {
+guardedTest('a join request needs an admin token, on both the client port and the peer port', async (node, open, dir) => {
   const { good, bad } = await keysOf(node);
   const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', again: false, ...infoOf(BUILD) };
   const attempts = [node.address, node.peerAddress].flatMap((at) => [
@@ -131,7 +134,7 @@ guardedTest('only an administrator has a node join, at either port', async (node
   assert.ok(!JSON.stringify(node.lines).includes(good.admin));
 });
 
-guardedTest('Redis: each may do what its role says, and strangers nothing', async (node) => {
+guardedTest('the Redis port enforces each role and rejects invalid tokens', async (node) => {
   const { good, bad } = await keysOf(node);
   for (const token of [...bad, '""', `reader ${good.admin}`])
     assert.match(
@@ -176,7 +179,7 @@ guardedTest('Redis: each may do what its role says, and strangers nothing', asyn
   assert.match(await typed(node.redisPort, ...asAnother), / sub=0 /);
 });
 
-guardedTest('a script reaches no further than its user, and leaves nothing behind when it tries', async (node) => {
+guardedTest("a script that exceeds its user's permissions fails without side effects", async (node) => {
   for (const key of ['ours/1', 'theirs']) await node.store.put(key, 'x');
   const redis = node.redis(await tokenOf(node.store, 'ada', { write: ['my/'], read: ['ours/'] }));
   const calls =
@@ -201,7 +204,7 @@ guardedTest('a script reaches no further than its user, and leaves nothing behin
   assert.equal(await redis.eval("return redis.call('copy', 'ours/1', KEYS[1])", 1, 'my/1'), 1);
 });
 
-guardedTest('ranges, pinned views, the history and the row of the users show nothing beyond a prefix', async (node) => {
+guardedTest("range deletes, read snapshots, the change log and system keys are not accessible beyond a user's prefixes", async (node) => {
   for (const key of ['a', 'a/1', 'a/2', 'a0']) await node.store.put(key, 'x');
   const token = await tokenOf(node.store, 'ada', { write: ['a/', { base64: '/w==' }] });
   const kv = await node.client(token);

@@ -1,4 +1,4 @@
-// What ends a token or a right reaches those who are in already.
+// Tests that revoking a token or a permission affects clients that are already connected.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { bearer, FORBIDDEN, type Guarded, guardedTest, HOUR_MS, tokenOf, UNKNOWN } from '../support/access-control.js';
@@ -11,7 +11,7 @@ const ENDINGS: Record<string, (node: Guarded, tokenId: string) => unknown> = {
   narrowed: ({ store }) => store.users.update('narrowed', { read: ['b/'] }),
 };
 
-guardedTest('watches and subscriptions end with the token, or with the right', async (node) => {
+guardedTest('watches and subscriptions end when their token or permission is revoked', async (node) => {
   await node.store.put('a/1', 'x');
   const bystander = node.redis(await tokenOf(node.store, 'bystander', { read: [''] }));
   for (const [name, end] of Object.entries(ENDINGS)) {
@@ -25,7 +25,8 @@ guardedTest('watches and subscriptions end with the token, or with the right', a
     const refusal = name === 'narrowed' ? FORBIDDEN : UNKNOWN;
     const change = async (): Promise<void> => {
       await end(node, id);
-      if (name !== 'expired') await node.store.put('a/1', 'secret'); // expiry takes a tick
+      // Expiry is detected only on the next tick, so a write could still be delivered.
+      if (name !== 'expired') await node.store.put('a/1', 'secret');
     };
     await Promise.all([
       assert.rejects(changes.next(), refusal),
@@ -38,7 +39,7 @@ guardedTest('watches and subscriptions end with the token, or with the right', a
   assert.equal(await bystander.ping(), 'PONG');
 });
 
-guardedTest('a token is rotated under writes, and none fails or happens twice', async (node) => {
+guardedTest('when a token is rotated under load, no write fails or is applied twice', async (node) => {
   let token = await tokenOf(node.store, 'ada', { write: [''] });
   const old = token;
   const client = await node.client(() => token);
@@ -51,7 +52,7 @@ guardedTest('a token is rotated under writes, and none fails or happens twice', 
   assert.equal((await node.ask(old, 'GET /v1/whoami')).status, 401);
 });
 
-guardedTest('who loses a right amid writes goes on with those that are left', async (node) => {
+guardedTest('a client that loses a permission while writing can still use its other permissions', async (node) => {
   const client = await node.client(await tokenOf(node.store, 'ada', { write: ['a/', 'b/'] }));
   await client.put('a/1', 'x');
   let isNarrowed = false;
@@ -69,7 +70,7 @@ guardedTest('who loses a right amid writes goes on with those that are left', as
 });
 
 guardedTest(
-  'who removes itself hears that it is done, and its request that was still arriving is refused',
+  'a user that removes itself gets a success response, and its partly sent request is rejected',
   async (node) => {
     const token = await tokenOf(node.store, 'ada', { admin: true });
     const slow = await raw(node.port);

@@ -1,4 +1,4 @@
-// What one user, and what strangers, can take of a node.
+// Tests per-user quotas, and the limits on unauthenticated clients.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { typed } from '../support/redis.js';
 
 const closed = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
 
-test('a rate is kept over time, and rest saves up no more than a second', () => {
+test('a quota refills at its rate, and accumulates at most one second of it while idle', () => {
   let now = 0;
   const allowance = new Allowance(
     'ada',
@@ -26,7 +26,7 @@ test('a rate is kept over time, and rest saves up no more than a second', () => 
   assert.deepEqual([0, 0, 500, HOUR_MS].map(takenAfter), [10, 0, 5, 10]);
 });
 
-guardedTest('requests and bytes count over all doors, for one user alone', async (node) => {
+guardedTest("a user's request and byte quotas are shared by all protocols, and do not affect other users", async (node) => {
   await node.store.put('large', 'x'.repeat(1_000_000));
   const keys = Array.from({ length: 1_000 }, String);
   const uses = [
@@ -37,7 +37,7 @@ guardedTest('requests and bytes count over all doors, for one user alone', async
   ] as const;
   for (const [i, [limits, useUp]] of uses.entries()) {
     const token = await tokenOf(node.store, `user${i}`, { read: [''], limits });
-    await useUp(token); // the share of many minutes
+    await useUp(token); // Uses up several minutes of quota.
     assert.equal((await node.ask(token, 'GET /v1/kv/a')).status, 429);
     assert.match(
       await typed(node.redisPort, `auth ${token}`, 'watch a', 'multi', 'exec'),
@@ -46,7 +46,7 @@ guardedTest('requests and bytes count over all doors, for one user alone', async
   }
 });
 
-guardedTest('connections and watches count over all doors, and are given back', async (node) => {
+guardedTest("a user's connection and watch limits are shared by all protocols, and closing frees a slot", async (node) => {
   const single = await tokenOf(node.store, 'single', { read: [''], limits: { connections: 1 } });
   const client = await node.client(single);
   assert.equal((await node.ask(single, 'GET /v1/whoami')).status, 429);
@@ -70,7 +70,7 @@ guardedTest('connections and watches count over all doors, and are given back', 
 });
 
 guardedTest(
-  'Redis: strangers give way to each other, and may not send much',
+  'Redis: an unauthenticated client is disconnected when a newer one needs its slot, or if it sends too much',
   async (node) => {
     const known = node.redis(ROOT_TOKEN);
     await known.ping();
@@ -84,11 +84,11 @@ guardedTest(
   { limits: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
 );
 
-guardedTest('Redis: a silent stranger is sent away', async (node) => void (await closed(await raw(node.redisPort))), {
+guardedTest('Redis: an idle unauthenticated client times out', async (node) => void (await closed(await raw(node.redisPort))), {
   limits: { handshakeMs: 1 },
 });
 
-guardedTest('who asks for all places of HTTP leaves some, and can be removed', async (node) => {
+guardedTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
   const token = await tokenOf(node.store, 'eve', { read: [''] });
   const never = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
   const asked = Array.from({ length: 257 }, () => node.ask(token, never));
@@ -97,7 +97,7 @@ guardedTest('who asks for all places of HTTP leaves some, and can be removed', a
   assert.equal((await node.ask(ROOT_TOKEN, 'POST /v1/users?op=remove&name=eve')).status, 200);
 });
 
-guardedTest('a WebSocket counts before its hello, and an empty transaction writes nothing', async (node) => {
+guardedTest('a WebSocket counts towards the connection limit before its hello, and an empty transaction writes nothing', async (node) => {
   const token = await tokenOf(node.store, 'eve', { limits: { connections: 1 } });
   await Messages.open(node.port, '/v1/ws', bearer(token));
   assert.equal((await node.ask(token, 'GET /v1/whoami')).status, 429);

@@ -1,8 +1,8 @@
-// Several shards at one moment, for a user who may read a part of them.
+// Tests cross-shard snapshot reads by a user that may read only some of the keys.
 import assert from 'node:assert/strict';
 import { guardedTest, tokenOf } from '../support/access-control.js';
 
-guardedTest('one moment of several shards needs the right to read its keys, and no more', async (node) => {
+guardedTest('a cross-shard snapshot read needs permission only for the keys that it reads', async (node) => {
   const keys = ['a/1', 'a/9', 'c/1'];
   for (const key of [...keys, 'b']) await node.store.put(key, key);
   for (const key of ['a/5', 'c']) await node.store.cluster.split(key);

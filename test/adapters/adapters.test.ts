@@ -1,4 +1,5 @@
-// What the published suites do not ask: shards, large calls, expiry in the store, other processes, who closes what.
+// Adapter tests that the upstream test suites do not cover: shards, large calls, expiry in the store, remote clients,
+// and ownership of the store.
 import assert from 'node:assert/strict';
 import { EventEmitter, on } from 'node:events';
 import Keyv from 'keyv';
@@ -9,7 +10,7 @@ import eraftDriver from '../../ts/adapters/unstorage.js';
 import { Client } from '../../ts/client.js';
 import { storesTest } from '../support/stores.js';
 
-storesTest('level: many keys in two shards, over a Client', async (open) => {
+storesTest('level: batches, iterators and clear() handle 12,000 keys in two shards through a Client', async (open) => {
   const store = await open();
   await store.put('other', '');
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
@@ -32,7 +33,7 @@ storesTest('level: many keys in two shards, over a Client', async (open) => {
   assert.ok(await store.has('other'));
 });
 
-storesTest('level: text keeps its byte order mark, and close waits for calls of several steps', async (open) => {
+storesTest('level: a byte order mark is preserved, and close() waits for multi-step calls', async (open) => {
   const db = new EraftLevel(() => open());
   const marked = '\ufeffid';
   await db.put(marked, marked);
@@ -48,7 +49,7 @@ storesTest('level: text keeps its byte order mark, and close waits for calls of 
   await db.close();
 });
 
-storesTest('an adapter closes what it has opened, and tries again after a failure', async (open) => {
+storesTest('an adapter closes only a store that it opened, and can retry a failed open', async (open) => {
   const store = await open();
   await new KeyvEraft(store).disconnect();
   await store.put('k', 'v');
@@ -62,7 +63,7 @@ storesTest('an adapter closes what it has opened, and tries again after a failur
   assert.equal(await (await open()).has('k'), false);
 });
 
-storesTest('keyv: the store deletes what expires, and namespaces stay apart', async (open) => {
+storesTest('keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact', async (open) => {
   const store = await open();
   const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
   const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
@@ -75,7 +76,7 @@ storesTest('keyv: the store deletes what expires, and namespaces stay apart', as
   assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
 });
 
-storesTest('unstorage: items, expiry, and the changes of others, in two shards', async (open) => {
+storesTest('unstorage: items, expiry and change events work across two shards and two instances', async (open) => {
   const store = await open();
   await store.put('other', '');
   await store.cluster.split('unstorage:a:m');
@@ -109,7 +110,7 @@ storesTest('unstorage: items, expiry, and the changes of others, in two shards',
   await store.put('still', 'open');
 });
 
-storesTest('a long call that is disconnected leaves no store open', async (open) => {
+storesTest('disconnecting during a multi-step call rejects the call and does not reopen the store', async (open) => {
   let opened = 0;
   const adapter = new KeyvEraft(() => {
     opened += 1;

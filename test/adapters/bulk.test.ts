@@ -1,4 +1,4 @@
-// Buffers that are used again, and calls of many keys that fail half-way.
+// Tests adapters with reused buffers, and multi-key calls that fail partway.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
@@ -6,7 +6,7 @@ import { writeEach } from '../../ts/adapters/many.js';
 import { Store } from '../../ts/embed/store.js';
 import { withFolder } from '../support/directories.js';
 
-test('Level copies keys and values before a call returns', () =>
+test('the Level adapter copies keys and values, so a buffer can be reused after the call returns', () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     const db = new EraftLevel<Buffer, Buffer>(store, { keyEncoding: 'buffer', valueEncoding: 'buffer' });
@@ -16,7 +16,7 @@ test('Level copies keys and values before a call returns', () =>
     assert.deepEqual([...Buffer.concat(await db.values().all())], [1, 2, 3]);
   }));
 
-test('a call of which a part was applied does not say that nothing was', () =>
+test('a partially applied multi-key write has an unknown outcome', () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     await assert.rejects(
@@ -29,7 +29,7 @@ test('a call of which a part was applied does not say that nothing was', () =>
     );
   }));
 
-test('a read of which a part fails says why, not that its outcome is unknown', () =>
+test('a multi-key read that fails for one key rejects with that error, not with an unknown outcome', () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     const db = new EraftLevel(store);

@@ -1,5 +1,7 @@
-// The suite that Keyv publishes. It speaks vitest, so suites.test.ts runs it as a process of its own.
-// It depends on sqlite3 and never loads it: `overrides` in package.json puts a small package there, so that nothing is compiled.
+// Keyv's official test suite. It needs vitest, so suites.test.ts runs it in a separate process.
+//
+// The suite depends on sqlite3 but never loads it. `overrides` in package.json substitutes a small package, which
+// avoids a native build.
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite';
 import { Client } from 'eraft/client';
 import { KeyvEraft } from 'eraft/keyv';

@@ -1,11 +1,13 @@
-// The adapters pass the suites that their libraries publish.
+// Runs the official test suites of the libraries against their adapters.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { TEST_MS } from '../support/directories.js';
 import { ROOT } from '../support/sources.js';
 import { storesTest } from '../support/stores.js';
 
-/** What it has printed, without the assertions that held. */
+/**
+ * Runs a suite in a child process, and returns its output without the passing assertions. Rejects if the suite fails.
+ */
 function passes(args: readonly string[], env: Record<string, string>): Promise<string> {
   const options = { cwd: ROOT, env: { ...process.env, ...env, NO_COLOR: '1' }, maxBuffer: 1 << 26, timeout: TEST_MS };
   return new Promise((resolve, reject) => {
@@ -17,15 +19,15 @@ function passes(args: readonly string[], env: Record<string, string>): Promise<s
   });
 }
 
-storesTest('abstract-level, over a Store', async (_, dir) => {
+storesTest('the Level adapter passes the abstract-level suite on a Store', async (_, dir) => {
   assert.match(await passes(['test/adapters/level-suite.mjs'], { SUITE_DIR: dir }), /# pass +\d{4}/);
 });
 
-storesTest('@keyv/test-suite, over a Client of a split store', async (open) => {
+storesTest('the Keyv adapter passes @keyv/test-suite on a Client of a store with two shards', async (open) => {
   const store = await open();
   await store.cluster.split('keyv:keyv:keyv:foo1');
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
-  // Some of its tests race against a ttl of 100 ms.
+  // Failed tests are retried, because some of them race against a TTL of 100 ms.
   const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--dir=test/adapters', '--retry=2', 'keyv-suite'];
   assert.match(await passes(vitest, { SUITE_ENDPOINT: address }), /Tests +\d\d+ passed/);
 });

@@ -1,4 +1,4 @@
-// Keys and values as bytes.
+// The byte helpers for keys and values.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
@@ -18,10 +18,10 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-/** Few different bytes, 255 among them, so that ranges touch. */
+/** Short keys made of the bytes 0, 1 and 255, so that boundary cases are frequent. */
 const small = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));
 
-test('a lone surrogate is not text', () => {
+test('a string with a lone surrogate is rejected', () => {
   for (const good of ['', 'ü', '\u{1f600}', '\ufeff', '\u0000']) assert.equal(isWellFormed(good), true);
   for (const bad of ['\ud800', 'a\udc00b', '\udc00\ud800', '\u{1f600}\ud83d']) {
     assert.equal(isWellFormed(bad), false);
@@ -29,7 +29,7 @@ test('a lone surrogate is not text', () => {
   }
 });
 
-test('other types are named in the error', () => {
+test('a value that is not a string or Uint8Array throws a TypeError that names its type', () => {
   for (const [value, name] of [
     [null, 'null'],
     [5, 'number'],
@@ -46,7 +46,7 @@ test('other types are named in the error', () => {
   demandBytes(runInNewContext('new Uint8Array(1)'), 'value');
 });
 
-test('a copy is plain and has memory of its own', () => {
+test('copyBytes returns a plain Uint8Array with its own buffer for any input type', () => {
   for (const value of ['äb', Buffer.from('äb'), new Uint8Array([0xc3, 0xa4, 0x62])]) {
     const copy = copyBytes(value);
     assert.deepEqual(copy, new Uint8Array([0xc3, 0xa4, 0x62]));
@@ -56,16 +56,16 @@ test('a copy is plain and has memory of its own', () => {
   }
 });
 
-test('order is unsigned and bytewise, a prefix first', () => {
+test('compareBytes orders by unsigned bytes, with a prefix before its extensions', () => {
   const sorted = ['', '\0', '\0\0', 'a', 'aa', 'b', 'ü', '\uffff', '\u{10000}'].map((text) => copyBytes(text));
   for (let i = 1; i < sorted.length; i++)
     assert.ok(compareBytes(sorted[i - 1] ?? new Uint8Array(), sorted[i] ?? new Uint8Array()) < 0);
-  assert.ok('\uffff' > '\u{10000}', 'where JavaScript says otherwise');
+  assert.ok('\uffff' > '\u{10000}', "JavaScript's UTF-16 order differs for these strings");
   assert.equal(equalBytes(copyBytes('a'), copyBytes('a')), true);
   assert.equal(equalBytes(copyBytes('a'), copyBytes('ab')), false);
 });
 
-test('prefixEnd is the least string above every one with the prefix', () => {
+test('a key is in the range from a prefix to its prefixEnd exactly if it has that prefix', () => {
   fc.assert(
     fc.property(small, small, (prefix, other) => {
       const end = prefixEnd(prefix);
@@ -77,7 +77,7 @@ test('prefixEnd is the least string above every one with the prefix', () => {
   );
 });
 
-test('nothing of at most n bytes lies between a key and its successor', () => {
+test('no key within the length limit sorts between a key and its successor', () => {
   fc.assert(
     fc.property(small, small, (key, other) => {
       const next = successor(key, 4);

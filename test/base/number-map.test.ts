@@ -1,13 +1,13 @@
-// NumberMap beside a Map.
+// Compares NumberMap with the built-in Map.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NumberMap } from '../../ts/base/number-map.js';
 import { fc } from '../support/fast-check.js';
 
-/** Those that differ in their upper bits alone want the same slot. */
+/** Includes keys that differ only above bit 32, which hash to the same slot. */
 const key = fc.tuple(fc.nat(20), fc.nat(3)).map(([low, high]) => low + high * 2 ** 32);
 
-test('it holds what a Map holds, in the same order', () => {
+test('after any sequence of adds and removes, NumberMap has the same entries and order as a Map', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.boolean(), key), { maxLength: 400, size: 'max' }), (steps) => {
       const map = new NumberMap<number>();
@@ -26,7 +26,7 @@ test('it holds what a Map holds, in the same order', () => {
   );
 });
 
-test('it loses nothing while it grows and shrinks', () => {
+test('no entry is lost while the table grows and shrinks', () => {
   const map = new NumberMap<number>();
   const keys = Array.from({ length: 20_000 }, (_, i) => 2 ** 52 + i);
   for (const key of keys) map.add(key, key);

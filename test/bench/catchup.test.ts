@@ -1,4 +1,4 @@
-// The catch-up bench from beginning to end, on little data: its figures must be of a replica that came back.
+// Runs bench:catchup end to end with little data, and checks that it measures a node that caught up.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import type { CatchUpFigures } from '../../bench/catchup/catchup.js';
 import { main } from '../../bench/catchup/main.js';
 
-test('a replica that lacks megabytes comes back by the log, and is started once more', async () => {
+test('with a node that is 4 MiB behind, the benchmark reports the times to catch up from the log and to restart', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-catchup-'));
   const file = join(folder, 'figures.json');
   try {
@@ -18,13 +18,13 @@ test('a replica that lacks megabytes comes back by the log, and is started once 
     assert.equal(rows.length, 1);
     assert.deepEqual([row?.way, row?.megabytes, row?.errors], ['log', 4, 0]);
     assert.ok((row?.seconds ?? 0) > 0 && (row?.p99BeforeMs ?? 0) > 0);
-    assert.ok((row?.p99DuringMs ?? -1) >= 0, 'it may be back before a write was measured');
+    assert.ok((row?.p99DuringMs ?? -1) >= 0, 'may be 0 if the node catches up before a write is measured');
     assert.ok((row?.restartSeconds ?? 0) > 0 && (row?.restartLogBytes ?? 0) >= 4 * 1024 * 1024);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
 });
 
-test('a way that there is not is a usage error', async () => {
+test('an unknown catch-up method is a usage error', async () => {
   assert.equal(await main(['--only', 'hearsay']), 2);
 });

@@ -1,4 +1,4 @@
-// The pure parts of bench:embedded; no other store is needed.
+// Tests the parts of bench:embedded that do not need the compared stores.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -11,7 +11,7 @@ import { packageVersions } from '../../bench/embedded/packages.js';
 import type { MeasuredStore } from '../../bench/embedded/store.js';
 import { embeddedRow, renderRows } from '../../bench/embedded/table.js';
 
-test('latencies: percentiles are right to one percent, from nanoseconds to seconds', () => {
+test('latency percentiles are accurate to 1%, from nanoseconds to seconds', () => {
   for (const scaleMs of [1e-5, 1e-3, 1, 30]) {
     const latencies = new Latencies();
     for (let n = 1; n <= 100; n++) latencies.record(n * scaleMs);
@@ -19,12 +19,12 @@ test('latencies: percentiles are right to one percent, from nanoseconds to secon
     for (const share of [0.5, 0.9, 0.99]) {
       const wanted = share * 100 * scaleMs;
       const error = Math.abs(latencies.percentileMs(share) - wanted);
-      assert.ok(error <= wanted * 0.01, `${latencies.percentileMs(share)} for ${wanted} ms`);
+      assert.ok(error <= wanted * 0.01, `got ${latencies.percentileMs(share)} ms, expected ${wanted} ms`);
     }
   }
 });
 
-test('latencies: nothing recorded, nothing at all, and too much', () => {
+test('a latency percentile is NaN without samples, 0 for a sample of 0, and clamped for a very large sample', () => {
   const latencies = new Latencies();
   assert.ok(Number.isNaN(latencies.percentileMs(0.5)));
   latencies.record(0);
@@ -35,7 +35,7 @@ test('latencies: nothing recorded, nothing at all, and too much', () => {
   assert.equal(latencies.total, 1);
 });
 
-test('gather: callers of one turn are one batch, those who come meanwhile are the next', async () => {
+test('calls in one turn form one batch, and calls made while that batch runs form the next', async () => {
   const batches: number[][] = [];
   const gather = new Gather(async (asked: readonly number[]) => {
     batches.push([...asked]);
@@ -52,7 +52,7 @@ test('gather: callers of one turn are one batch, those who come meanwhile are th
   ]);
 });
 
-test('gather: a batch that fails fails for its callers alone', async () => {
+test('a failed batch rejects only its own callers', async () => {
   let fail = true;
   const gather = new Gather(async (asked: readonly string[]) => {
     if (fail) throw new Error('the disk is gone');
@@ -63,7 +63,7 @@ test('gather: a batch that fails fails for its callers alone', async () => {
   assert.equal(await gather.ask('b'), 'b');
 });
 
-test('load: fills every key, keeps so many in flight, and refuses a value that is not the one written', async () => {
+test('the load generator fills every key, keeps the given number of calls in flight, and fails on a wrong value', async () => {
   const held = new Map<string, Uint8Array>();
   let pending = 0;
   let pendingMost = 0;
@@ -92,7 +92,7 @@ test('load: fills every key, keeps so many in flight, and refuses a value that i
   await assert.rejects(gets.run(1, 0.001), /\bundefined\b.*\b7\b/);
 });
 
-test('rows: works by sizes by callers; a hot key has one caller', () => {
+test('there is one row per workload, value size and concurrency, except that hot-get has only one caller', () => {
   const rows = rowsOf(['hot-get', 'put'], [16, 128], [1, 1000]);
   assert.deepEqual(
     rows.map(({ work, valueBytes, inFlight }) => `${work} ${valueBytes} ${inFlight}`),
@@ -100,7 +100,7 @@ test('rows: works by sizes by callers; a hot key has one caller', () => {
   );
 });
 
-test('lists of numbers: bounds and nonsense are refused', () => {
+test('a list of numbers is rejected if it is malformed or out of range', () => {
   assert.deepEqual(wholeNumbers(4096)('1, 4096'), [1, 4096]);
   for (const given of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => wholeNumbers(4096)(given), given);
 });
@@ -110,7 +110,7 @@ function measuredAt(opsPerSecond: number) {
   return { median, rounds: [median] };
 }
 
-test('a row names the fastest of the other stores, and our ratio to it; our own three replicas are none of them', () => {
+test('a row compares eraft with the fastest other store, and the three-node cluster does not count as another store', () => {
   const row = embeddedRow(
     { work: 'put', valueBytes: 16, inFlight: 1 },
     { eraft: measuredAt(300), 'eraft-3': measuredAt(250), lmdb: measuredAt(100), rocksdb: measuredAt(200) },
@@ -121,20 +121,20 @@ test('a row names the fastest of the other stores, and our ratio to it; our own 
   assert.match(renderRows([row]), /^put +16 B +1 +rocksdb \(best\) +200 .* 1\.50×$/m);
 });
 
-test('a row without other stores has no best one', () => {
+test('a row without other stores names no fastest store', () => {
   const row = embeddedRow({ work: 'get', valueBytes: 16, inFlight: 1 }, { 'eraft-3': measuredAt(250) });
   assert.equal(row.best, undefined);
   assert.equal(row.ratioToBest, undefined);
   assert.match(renderRows([row]), /eraft-3 +250 .* -$/m);
 });
 
-test('the packages to compare with are pinned', () => {
+test('the compared packages are pinned to exact versions', () => {
   const versions = Object.values(packageVersions());
   assert.equal(versions.length, 3);
   for (const version of versions) assert.match(version, /^\d+\.\d+\.\d+$/);
 });
 
-test('bad options end with 2', async (t) => {
+test('invalid options exit with code 2', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
   for (const bad of [
     ['--values', '0'],

@@ -1,4 +1,4 @@
-// bench:etcd, as far as it needs neither etcd nor a cluster.
+// Tests the parts of bench:etcd that need neither etcd nor a cluster.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
@@ -32,18 +32,18 @@ Latency distribution:
   99.9% in 0.0801 secs.
 `;
 
-test('reads what the load tool of etcd prints', () => {
+test("throughput, duration and latencies are parsed from the output of etcd's benchmark tool", () => {
   assert.deepEqual(parseToolOutput(OUTPUT), { opsPerSecond: 33238.25, seconds: 2.5, p50Ms: 0.095, p99Ms: 63.2 });
 });
 
-test('errors among the answers, and output of another form, are no figures', () => {
+test('tool output that reports errors or has an unknown format is rejected', () => {
   const failed = `${OUTPUT}\nError distribution:\n  [12]\tetcdserver: request timed out\n`;
   assert.throws(() => parseToolOutput(failed), /request timed out/);
   assert.throws(() => parseToolOutput(OUTPUT.replace('Requests/sec', 'Ops/sec')), BenchError);
   assert.throws(() => parseToolOutput(''), BenchError);
 });
 
-test('the rows: every work in its counts, the large store last', () => {
+test('there is one row per workload and concurrency, and the workload with the large store comes last', () => {
   const names = rowsOf(WORKS).map(({ work, inFlight, connections }) => `${work} ${inFlight}/${connections}`);
   assert.deepEqual(names, [
     'put 1/1',
@@ -67,7 +67,7 @@ test('the rows: every work in its counts, the large store last', () => {
 
 const ROW: Row = { work: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
 
-test('what the tool of etcd is asked for', () => {
+test("each workload maps to the matching arguments of etcd's benchmark tool", () => {
   assert.deepEqual(toolArguments(ROW), ['put', '--key-size=8', '--val-size=256', '--key-space-size=100000']);
   assert.equal(toolArguments({ ...ROW, work: 'put-steady', rate: 500 }).at(-1), '--rate=500');
   assert.equal(toolArguments({ ...ROW, work: 'get-stale' }).at(-1), '--consistency=s');
@@ -77,7 +77,7 @@ test('what the tool of etcd is asked for', () => {
 const figures = (opsPerSecond: number) => ({ opsPerSecond, p50Ms: 8, p99Ms: 20, cpuMicrosPerOp: 10 });
 const measured = (opsPerSecond: number) => ({ median: figures(opsPerSecond), rounds: [figures(opsPerSecond)] });
 
-test('a row has the figures of both systems, and ours over theirs', () => {
+test('a row has the results of both systems and the ratio of eraft to etcd', () => {
   const row = etcdRow(ROW, { eraft: measured(120_000), etcd: measured(15_000) });
   assert.equal(row.ratios.opsPerSecond, 8);
   assert.equal(row.eraft.opsPerSecond, 120_000);
@@ -85,19 +85,19 @@ test('a row has the figures of both systems, and ours over theirs', () => {
   assert.match(renderRows([row], 'uws'), /^ {17}eraft \/ etcd {4}8\.00× {3}1\.00× /m);
 });
 
-test('on the fallback server, a row compares it with uWebSockets.js, too', () => {
+test('with the ws backend, a row also compares it with uWebSockets.js', () => {
   const row = etcdRow(ROW, { eraft: measured(90_000), eraftOnUws: measured(120_000), etcd: measured(15_000) });
   assert.equal(row.ratiosToUws?.opsPerSecond, 0.75);
   const text = renderRows([row], 'ws');
   assertGolden('row with both servers', text);
 });
 
-test('idle processes: megabytes of each, processor share of all', () => {
+test('the idle report shows the memory of each process and their total CPU share', () => {
   const text = renderIdle({ eraft: { rssBytes: [81_420_288, 77_651_968], cpuShare: 0.044 } });
   assertGolden('idle processes', text);
 });
 
-test('a call of gRPC: header, then fields by number, long ones with a length of several bytes', () => {
+test('a gRPC message has a header and numbered fields, with a multi-byte length for a long field', () => {
   const message = grpcMessage(
     [
       [1, Buffer.from('key')],
@@ -111,7 +111,7 @@ test('a call of gRPC: header, then fields by number, long ones with a length of 
   assert.deepEqual([...message.subarray(-2)], [0x38, 1]);
 });
 
-test('wrong options end with 2, before anything is started', async () => {
+test('invalid options exit with code 2 before any process is started', async () => {
   const silent = process.stderr.write;
   process.stderr.write = () => true;
   try {

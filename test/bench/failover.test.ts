@@ -1,4 +1,4 @@
-// The failover bench: one leader killed, from beginning to end, and how its figures are told.
+// Runs bench:failover end to end with one leader kill, and tests its report.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { type FailoverRow, figuresOf, main, render } from '../../bench/failover/main.js';
 
-test('a leader is killed while somebody writes, and the time without writes is told', async () => {
+test('when the leader is killed under writes, the benchmark reports how long writes were unavailable', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-failover-'));
   const file = join(folder, 'figures.json');
   try {
@@ -23,7 +23,7 @@ test('a leader is killed while somebody writes, and the time without writes is t
   }
 });
 
-test('the median and the worst of all times, errors added up, and ratios', () => {
+test('the report shows the median and worst gap, the total errors and the ratios to etcd', () => {
   const gap = (ms: number, errors = 0) => ({ ms, errors });
   const eraft = figuresOf([gap(30), gap(10, 1), gap(20, 2)]);
   assert.deepEqual([eraft.medianMs, eraft.worstMs, eraft.errors], [20, 30, 3]);
@@ -32,7 +32,7 @@ test('the median and the worst of all times, errors added up, and ratios', () =>
   assert.match(text, /eraft \/ etcd +0\.020× +0\.020×\n/);
 });
 
-test('a wrong command line is refused before anything is started', async () => {
+test('invalid options exit with code 2 before any process is started', async () => {
   for (const argv of [
     ['--only', 'luck'],
     ['--kills', 'all'],

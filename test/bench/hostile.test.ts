@@ -1,4 +1,4 @@
-// What bench:hostile calls met and missed, and its command line.
+// Tests how bench:hostile evaluates its goals and parses its options.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Hostile, type Measured, main, verdictOf } from '../../bench/hostile/main.js';
@@ -14,7 +14,7 @@ const GOOD: Hostile = {
   leadersLost: 0,
 };
 
-test('each goal is judged by itself', () => {
+test('a result that violates one goal is reported as missing only that goal', () => {
   const missed = (found: Partial<Hostile>): unknown[] =>
     verdictOf({ ...GOOD, ...found }).flatMap((goal) => (goal.at(-1) === 'missed' ? [goal[0]] : []));
   assert.deepEqual(missed({}), []);
@@ -30,7 +30,7 @@ test('each goal is judged by itself', () => {
   }
 });
 
-test('a wrong command line is refused before anything is started', async (t) => {
+test('invalid options exit with code 2 before any process is started', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
   for (const argv of [['--seconds', '0'], ['--only', 'kindness'], ['--what']]) assert.equal(await main(argv), 2);
 });

@@ -1,4 +1,4 @@
-// What all benches share, as far as it needs no server.
+// Tests the parts of bench/lib that need no server.
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
@@ -13,14 +13,14 @@ import { figure, ratio, table, times } from '../../bench/lib/report.js';
 import { measureInTurns, median, medianOfEach } from '../../bench/lib/rounds.js';
 import { Workplace } from '../../bench/lib/workplace.js';
 
-test('median: the middle one, or the mean of the middle two', () => {
+test('the median is the middle value, or the mean of the two middle values', () => {
   assert.equal(median([9, 1, 5]), 5);
   assert.equal(median([4, 1, 2, 3]), 2.5);
   assert.equal(median([7]), 7);
   assert.throws(() => median([]), RangeError);
 });
 
-test('medians are taken of each figure by itself; what a system does not have stays away', () => {
+test('each metric gets its own median, and a missing metric stays undefined', () => {
   const rounds = [
     { perSecond: 10, p99Ms: 3, cpu: undefined },
     { perSecond: 30, p99Ms: 1, cpu: undefined },
@@ -29,7 +29,7 @@ test('medians are taken of each figure by itself; what a system does not have st
   assert.deepEqual(medianOfEach(rounds), { perSecond: 20, p99Ms: 2, cpu: undefined });
 });
 
-test('systems take turns, and every round begins with another one', async () => {
+test('systems are measured alternately, and each round starts with a different system', async () => {
   const order: string[] = [];
   const system = (name: string, figures: number[]) => ({
     name,
@@ -48,7 +48,7 @@ test('systems take turns, and every round begins with another one', async () => 
   assert.deepEqual(measured.b?.rounds, [{ perSecond: 2 }, { perSecond: 2 }, { perSecond: 8 }]);
 });
 
-test('the file system of a folder is that of the longest mount point above it, the later one of two', () => {
+test('the file system of a directory is that of the longest matching mount point, and the later mount wins a tie', () => {
   const mounts = [
     '22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw',
     '30 22 0:28 / /tmp rw,nosuid - tmpfs tmpfs rw',
@@ -61,7 +61,7 @@ test('the file system of a folder is that of the longest mount point above it, t
   assert.equal(fileSystemIn(mounts, '/tmp/disk/a'), 'xfs');
 });
 
-test('processor time is told for any interval that was watched', (t) => {
+test('the CPU meter reports the CPU time of any interval within the measurement', (t) => {
   t.mock.timers.enable({ apis: ['Date', 'setInterval'], now: 1_000_000 });
   let micros = 0;
   const meter = new CpuMeter(() => micros);
@@ -72,7 +72,7 @@ test('processor time is told for any interval that was watched', (t) => {
   assert.equal(meter.between(1_000_000, 1_000_010), 5_000);
 });
 
-test('a meter tells of a process that ended while it was measured', () => {
+test('the CPU meter throws if a process exited during the measurement', () => {
   const meter = new CpuMeter(() => {
     throw new Error('gone');
   });
@@ -80,12 +80,12 @@ test('a meter tells of a process that ended while it was measured', () => {
   assert.throws(() => meter.between(0, 1), /gone/);
 });
 
-test('our own processor time and memory can be read', () => {
+test('the CPU time and memory of the current process can be read', () => {
   assert.ok(cpuMicrosOf([process.pid]) > 0);
   assert.ok(rssBytesOf(process.pid) > 10_000_000);
 });
 
-test('tables: numbers to the right, names to the left', () => {
+test('tables align numbers to the right and text to the left', () => {
   const text = table(
     ['work', 'in flight', 'ops/s'],
     [
@@ -99,7 +99,7 @@ test('tables: numbers to the right, names to the left', () => {
   );
 });
 
-test('figures have the digits that count', () => {
+test('numbers are formatted with about three significant digits, and missing ones as a dash', () => {
   assert.deepEqual([14_900.4, 63.94, 7.123, 0.3456, 0, undefined].map(figure), [
     '14,900',
     '63.9',
@@ -112,23 +112,23 @@ test('figures have the digits that count', () => {
   assert.equal(ratio(1, 0), undefined);
 });
 
-test('--only: in the order of the table; unknown names are refused', () => {
+test('--only keeps the default order and rejects unknown names', () => {
   assert.deepEqual(chosenOf(['put', 'get', 'scan'], ['get', 'put']), ['put', 'get']);
   assert.deepEqual(chosenOf(['put', 'get'], undefined), ['put', 'get']);
   assert.throws(() => chosenOf(['put', 'get'], ['putt']), UsageError);
   assert.throws(() => chosenOf(['put', 'get'], []), UsageError);
 });
 
-test('a wrong command line ends with 2 and does no work', async () => {
+test('invalid options exit with code 2 without running the benchmark', async () => {
   const wrong = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/folder/x.json']];
   for (const argv of wrong) {
     const command = benchCommand('test', 'a test', ['put'], { rounds: 3, seconds: 5 });
     command.configureOutput({ writeErr: () => undefined });
-    assert.equal(await runBench(command, argv, () => assert.fail('it worked')), 2, argv.join(' '));
+    assert.equal(await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')), 2, argv.join(' '));
   }
 });
 
-test('what is made once is complete, and made once', async () => {
+test('a cached artifact is built only once, and a failed build leaves no partial files', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-bench-'));
   const before = process.env.ERAFT_CACHE;
   process.env.ERAFT_CACHE = folder;
@@ -154,7 +154,7 @@ test('what is made once is complete, and made once', async () => {
   }
 });
 
-test('a workplace takes its children and its folder along', async () => {
+test('closing a workspace stops its child processes and deletes its directory', async () => {
   const parent = mkdtempSync(join(homedir(), '.eraft-bench-test-'));
   try {
     const place = new Workplace('test', parent);

@@ -1,4 +1,5 @@
-// The micro benches, as far as they are arithmetic: percentiles, samples, what the log's bench prints.
+// Tests the calculations and workloads of the microbenchmarks: percentiles, sampling and parsing of the WAL benchmark's
+// output.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
@@ -13,7 +14,7 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('percentile: the nearest rank', () => {
+test('percentiles use the nearest-rank method', () => {
   const hundred = Array.from({ length: 100 }, (_, i) => i + 1);
   assert.equal(percentile(hundred, 0.5), 50);
   assert.equal(percentile(hundred, 0.99), 99);
@@ -23,14 +24,14 @@ test('percentile: the nearest rank', () => {
   assert.throws(() => percentile([], 0.5), RangeError);
 });
 
-test('a tail that a mean hides is seen', () => {
+test('p99 shows outliers that the mean hides', () => {
   const values = [...Array.from({ length: 98 }, () => 1), 500, 500];
   const { mean, p50, p99 } = distributionOf(values);
   assert.ok(mean > 10 && mean < 11);
   assert.deepEqual([p50, p99], [1, 500]);
 });
 
-test('samples are of one call, however many are timed together', () => {
+test('a sample is the time of one call, even when several calls are timed together', () => {
   let calls = 0;
   const values = sampleCalls(() => {
     calls += 1;
@@ -39,7 +40,7 @@ test('samples are of one call, however many are timed together', () => {
   assert.ok(distributionOf(values).p50 < 10_000);
 });
 
-test('awaited calls are timed each for itself', async () => {
+test('each awaited call yields its own sample', async () => {
   let calls = 0;
   const values = await sampleAwaited(async () => {
     calls += 1;
@@ -47,7 +48,7 @@ test('awaited calls are timed each for itself', async () => {
   assert.equal(values.length, calls);
 });
 
-test('a work is told by its units', async () => {
+test('times are reported per unit when one call processes several units', async () => {
   const sample = async (): Promise<number[]> => [1_000, 2_000, 3_000];
   const figures = await measureWork({ name: 'x', unit: 'command', perCall: 10, sample }, 1);
   assert.deepEqual(figures, {
@@ -59,7 +60,7 @@ test('a work is told by its units', async () => {
   });
 });
 
-test('benchmark.js calls what it is given, and its failure is ours', async () => {
+test('benchmark.js runs the given function, and an exception from it fails the measurement', async () => {
   let calls = 0;
   const call = (): number => calls++;
   const figures = await measureWork({ name: 'x', unit: 'call', perCall: 1, call }, 0.1);
@@ -70,7 +71,7 @@ test('benchmark.js calls what it is given, and its failure is ours', async () =>
   await assert.rejects(measureWork({ name: 'x', unit: 'call', perCall: 1, call: failing }, 0.1), /broken work/);
 });
 
-test('the steps of the Raft core do what their names say', async () => {
+test('each Raft core workload returns a nonzero result and can be repeated', async () => {
   const { works } = await raft.open('');
   for (const work of works) {
     assert.ok('call' in work);
@@ -83,7 +84,7 @@ test('the steps of the Raft core do what their names say', async () => {
 const line = (system: string, operations: number, p50: number): string =>
   JSON.stringify({ round: 1, system, operations, seconds: 0.5, p50Micros: p50, p99Micros: 2 * p50 });
 
-test('the log and the bare loop are compared by their medians', () => {
+test('the WAL and the baseline write loop are compared by their medians', () => {
   const output = [line('bare', 100, 10), line('log', 90, 11), line('log-lone', 50, 20)];
   const more = [line('bare', 300, 30), line('log', 10, 99), line('log-lone', 50, 20)];
   const last = [line('bare', 200, 20), line('log', 180, 12), line('log-lone', 50, 20)];
@@ -99,13 +100,13 @@ test('the log and the bare loop are compared by their medians', () => {
   });
 });
 
-test('what the log bench should not print is refused', () => {
+test('malformed or incomplete output of the WAL benchmark is rejected', () => {
   assert.throws(() => parseAppends('no such disk\n'), /"no such disk"/);
   assert.throws(() => parseAppends(line('bare', 0, 1)), goldenError('row without appends', BenchError));
   assert.throws(() => logRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
 });
 
-test('the frames that are measured are sound, also the second time', () =>
+test('each frame workload succeeds, also when it is run a second time', () =>
   withFolder(async (folder) => {
     const { works, close } = await frames.open(folder);
     try {

@@ -1,4 +1,4 @@
-// The pure parts of bench:redis; no Redis is needed.
+// Tests the parts of bench:redis that do not need Redis.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
@@ -10,18 +10,18 @@ const CSV = `"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p9
 "SET","112359.55","0.372","0.080","0.359","0.527","0.839","3.111"
 `;
 
-test('reads what redis-benchmark prints, by the names of its columns', () => {
+test('the CSV output of redis-benchmark is parsed by column name', () => {
   assert.deepEqual(parseRedisBenchmark(CSV), { opsPerSecond: 112359.55, p50Ms: 0.359, p99Ms: 0.839 });
   assert.deepEqual(parseRedisBenchmark(`WARNING: could not fetch server CONFIG\n${CSV}`).p50Ms, 0.359);
 });
 
-test('refuses what is no such table', () => {
+test('output that lacks the expected rows or columns is rejected', () => {
   for (const csv of ['', '"test","rps"\n', CSV.replace('p99_latency_ms', 'p98_latency_ms')]) {
     assert.throws(() => parseRedisBenchmark(csv), BenchError);
   }
 });
 
-test('a row tells one replica and three over redis', () => {
+test('a row has the ratios of one-node and three-node eraft to Redis', () => {
   const at = (opsPerSecond: number) => {
     const median = { opsPerSecond, p50Ms: 1, p99Ms: 2, cpuMicrosPerOp: 4 };
     return { median, rounds: [median] };
@@ -41,7 +41,7 @@ test('a row tells one replica and three over redis', () => {
   assert.match(renderRows([row]), /eraft-3 \/ redis +0\.750×/);
 });
 
-test('bad options end with 2', async (t) => {
+test('invalid options exit with code 2', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
   for (const bad of [
     ['--only', 'incr'],

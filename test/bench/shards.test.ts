@@ -1,4 +1,4 @@
-// The bench of shards from beginning to end, with few of them and little data: each figure must come out.
+// Runs bench:shards end to end with few shards and little data.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { GOALS, type Row, render, rowOf, verdictOf } from '../../bench/shards/goals.js';
 import { main } from '../../bench/shards/main.js';
 
-test('every figure comes out', async () => {
+test('a short run reports a finite value for every goal', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
   const file = join(folder, 'figures.json');
   try {
@@ -25,7 +25,7 @@ test('every figure comes out', async () => {
   }
 });
 
-test('a figure reaches its aim, its floor or neither', () => {
+test('a value is rated by whether it reaches the target, only the minimum, or neither', () => {
   const rows = [1, 0.8, 0.5].map((value) => rowOf('loadThroughput', value, ''));
   assert.deepEqual(rows.map(verdictOf), ['aim', 'floor', 'missed']);
   assert.deepEqual(
@@ -35,7 +35,7 @@ test('a figure reaches its aim, its floor or neither', () => {
   assert.match(render(rows.slice(1, 2)), /0\.800× +≥ 0\.7× +≥ 0\.95× +floor/);
 });
 
-test('a wrong command line is refused before anything is started', async () => {
+test('invalid options exit with code 2 before any process is started', async () => {
   for (const argv of [
     ['--only', 'luck'],
     ['--groups', 'all'],

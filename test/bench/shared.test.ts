@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { main, type SharedRow } from '../../bench/shared/main.js';
 import { withFolder } from '../support/directories.js';
 
-test('the holder of a shared folder is killed under load, and the wait is told', () =>
+test('when the owner of a shared directory is killed under load, the benchmark reports how long clients waited', () =>
   withFolder(async (folder) => {
     const file = join(folder, 'figures.json');
     assert.equal(await main(['--only', 'under', '--rounds', '1', '--seconds', '1', '--json', file]), 0);

@@ -1,4 +1,4 @@
-// The soak's judgement: what is growth, what is noise. And what it counts as disk.
+// Tests how the soak benchmark distinguishes growth from noise, and how it measures disk usage.
 
 import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -24,7 +24,7 @@ function series(count: number, at: (i: number) => number): number[] {
   return Array.from({ length: count }, (_, i) => at(i));
 }
 
-test('Theil–Sen: the slope of a line, whatever a few points do', () => {
+test('Theil–Sen finds the slope of a line despite a few outliers', () => {
   const line = series(15, (i) => 100 + 3 * i);
   const exact = theilSen(line.map((y, x) => ({ x, y })));
   assert.deepEqual([exact.perX, exact.low, exact.high], [3, 3, 3]);
@@ -33,7 +33,7 @@ test('Theil–Sen: the slope of a line, whatever a few points do', () => {
   assert.throws(() => theilSen([{ x: 0, y: 1 }]), RangeError);
 });
 
-test('Theil–Sen: its bounds hold the true slope, and zero where there is none', () => {
+test('the Theil–Sen confidence interval contains the true slope in over 90% of noisy runs', () => {
   const random = seededRandom(7);
   let missed = 0;
   for (let run = 0; run < 200; run++) {
@@ -44,7 +44,7 @@ test('Theil–Sen: its bounds hold the true slope, and zero where there is none'
   assert.ok(missed < 20, `${missed} of 200 missed`);
 });
 
-test('memory that grows minute by minute is drift; one that scatters, settles or falls is not', () => {
+test('steadily growing memory is drift; noisy, falling or briefly spiking memory is not', () => {
   const random = seededRandom(1);
   const noise = (): number => (random() - 0.5) * 20 * MIB;
   const verdictOf = (values: readonly number[]): string => judge({ name: 'x', kind: 'rss', values }).verdict;
@@ -54,7 +54,7 @@ test('memory that grows minute by minute is drift; one that scatters, settles or
   assert.equal(verdictOf(series(15, (i) => (i === 7 ? 900 : 400) * MIB + noise())), 'steady');
 });
 
-test('growth that is certain and too small to matter is noise', () => {
+test('consistent growth below the tolerance is not drift', () => {
   const values = series(15, (i) => (400 + 0.5 * i) * MIB);
   const { verdict, slope, slopeLow, growth, tolerance } = judge({ name: 'x', kind: 'rss', values });
   assert.equal(verdict, 'steady');
@@ -62,25 +62,25 @@ test('growth that is certain and too small to matter is noise', () => {
   assert.ok(tolerance > 20 * MIB && tolerance < 21 * MIB);
 });
 
-test('a log that is filled and cut again is steady; disk that only fills is drift', () => {
+test('disk usage that rises and falls with log compaction is steady; usage that only rises is drift', () => {
   const sawTooth = series(15, (i) => (300 + 64 * (i % 3)) * MIB);
   assert.equal(judge({ name: 'disk', kind: 'disk', values: sawTooth }).verdict, 'steady');
   const filling = series(15, (i) => (300 + 20 * i) * MIB);
   assert.equal(judge({ name: 'disk', kind: 'disk', values: filling }).verdict, 'drift');
 });
 
-test('p99 is judged in milliseconds', () => {
+test('a slow rise in p99 latency is steady, and a fast rise is drift', () => {
   assert.equal(judge({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.05 * i) }).verdict, 'steady');
   assert.equal(judge({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.5 * i) }).verdict, 'drift');
 });
 
-test('a few points are no judgement', () => {
+test('a series with too few points is rated as too short', () => {
   const short = judge({ name: 'x', kind: 'rss', values: [1, 2_000 * MIB, 4_000 * MIB, 6_000 * MIB] });
   assert.equal(short.verdict, 'too short');
   assert.equal(judge({ name: 'x', kind: 'rss', values: [] }).verdict, 'too short');
 });
 
-test('the verdict of a run: drift before all else, and a load that was not held proves nothing', () => {
+test('in the overall verdict drift takes precedence, and a run that did not sustain its load does not pass', () => {
   const of = (...verdicts: SeriesVerdict['verdict'][]): SeriesVerdict[] =>
     verdicts.map((verdict) => ({ ...judge({ name: 'x', kind: 'p99', values: [1, 1, 1, 1, 1] }), verdict }));
   const held = { perSecond: [1_000, 990], asked: 1_000, errors: 0 };
@@ -91,7 +91,7 @@ test('the verdict of a run: drift before all else, and a load that was not held 
   assert.equal(overall(of('steady'), { ...held, perSecond: [1_000, 900] }), 'not held');
 });
 
-test('only warm periods are judged', () => {
+test('warm-up periods are excluded from the series', () => {
   const period = (n: number, warm: boolean): Period => ({
     ...{ period: n, warm, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
     ...{ rssBytes: { 'replica 1': n, load: 10 * n }, diskBytes: 100 * n },
@@ -109,7 +109,7 @@ test('only warm periods are judged', () => {
   assertGolden('names of the series', found.map(({ name }) => name).join('\n'));
 });
 
-test('disk is what is allocated, in every folder below', () => {
+test('disk usage counts the allocated bytes of all subdirectories', () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-soak-'));
   try {
     mkdirSync(join(folder, 'a/b'), { recursive: true });
@@ -128,7 +128,7 @@ test('disk is what is allocated, in every folder below', () => {
   }
 });
 
-test('a process that is gone is told by its name', () => {
+test('when a monitored process has exited, the error names it', () => {
   const watch = new Watch({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
   watch.stop();
   assert.throws(() => watch.take(), /replica 2\b.*\b4194305\b/);
@@ -139,7 +139,7 @@ const OPTIONS = {
   ...{ readPercent: 50, connections: 16 },
 };
 
-test('a quarter is warm-up, unless it is told otherwise', () => {
+test('the warm-up defaults to a quarter of the run, and a warm-up or period that is too long is rejected', () => {
   assert.equal(planOf(OPTIONS).warmupPeriods, 5);
   assert.equal(planOf({ ...OPTIONS, minutes: 2, period: 10 }).warmupPeriods, 3);
   assert.equal(planOf({ ...OPTIONS, warmup: 0 }).warmupPeriods, 0);
@@ -153,12 +153,12 @@ test('a quarter is warm-up, unless it is told otherwise', () => {
   );
 });
 
-test('a wrong command line ends with 2', async () => {
+test('invalid options exit with code 2', async () => {
   assert.equal(await main(['--minutes', '0']), 2);
   assert.equal(await main(['--load', '101']), 2);
 });
 
-test('amounts are readable', () => {
+test('amounts are formatted with their unit, and NaN as a dash', () => {
   assert.equal(amountOf('rss', 300 * MIB), '300.0 MiB');
   assert.equal(amountOf('p99', 1.234), '1.23 ms');
   assert.equal(amountOf('disk', Number.NaN), '-');

@@ -1,4 +1,4 @@
-// The bench of transactions from beginning to end, with few callers and shards: each figure must come out.
+// Runs bench:transactions end to end with few callers and shards.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,7 +7,7 @@ import type { Row } from '../../bench/shards/goals.js';
 import { main } from '../../bench/transactions/main.js';
 import { withFolder } from '../support/directories.js';
 
-test('every figure comes out', () =>
+test('a short run reports a positive value for every goal', () =>
   withFolder(async (folder) => {
     const file = join(folder, 'figures.json');
     assert.equal(await main(['--callers', '8', '--shards', '3', '--rate', '200', '--rounds', '1', '--json', file]), 0);

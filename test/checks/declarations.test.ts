@@ -1,9 +1,9 @@
-// The types that are shipped compile with the oldest TypeScript that eraft supports, 5.2.
+// Checks that the published type declarations work with TypeScript 5.2, the oldest version that eraft supports.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { importsOf, readText } from '../support/sources.js';
 
-/** Every declaration that a program gets to see when it imports eraft. */
+/** Returns the declaration files that are reachable from the package's entry points. */
 function reachable(): string[] {
   const found = new Set<string>();
   const look = (path: string): void => {
@@ -21,7 +21,7 @@ function reachable(): string[] {
 test('no declaration needs a TypeScript newer than 5.2', () => {
   const files = reachable();
   assert.ok(files.length > 20, files.join());
-  // Typed arrays have type parameters since 5.7; `OwnBytes` of ts/base/bytes.ts says the same without them.
+  // Typed arrays have type parameters only since TypeScript 5.7. Use `OwnBytes` from ts/base/bytes.ts instead.
   const newer = files.filter((path) => /\b((Big)?(Uint|Int|Float)\w*Array|DataView|Buffer)</.test(code(path)));
   assert.deepEqual(newer, []);
 });

@@ -1,4 +1,4 @@
-// Facts that stand in two places stand there alike: errors, limits, options.
+// Checks that facts which are written in two places agree: error codes, advice and limits.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';
@@ -6,7 +6,7 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { ADVICE } from '../../ts/cli/advice.js';
 import { readText } from '../support/sources.js';
 
-/** Rows of the first table of a Markdown file whose first cell is code, without the backticks. */
+/** Returns the cells, without backticks, of each table row in a Markdown file whose first cell is code. */
 function tableRows(path: string): string[][] {
   return readText(path)
     .split('\n')
@@ -19,7 +19,7 @@ function tableRows(path: string): string[][] {
     );
 }
 
-test('docs/errors.md lists every error with its facts', () => {
+test('docs/errors.md lists every error code with its wire number, retryability and outcome', () => {
   const documented = tableRows('docs/errors.md').map(([code, wire, retryable, outcome]) => [
     code,
     wire,
@@ -35,12 +35,12 @@ test('docs/errors.md lists every error with its facts', () => {
   assert.deepEqual(documented, known);
 });
 
-test('docs/errors.md says of every error what it means and what to do', () => {
+test('docs/errors.md gives a meaning and a remedy for every error', () => {
   for (const row of tableRows('docs/errors.md'))
     assert.ok((row[4] ?? '').length > 10 && (row[5] ?? '').length > 5, row[0]);
 });
 
-test('the advice at the terminal is the advice of docs/errors.md', () => {
+test('the advice that the CLI prints matches docs/errors.md', () => {
   const documented = tableRows('docs/errors.md').map((row) => [
     row[0],
     (row[5] ?? '').replace(/\.$/, '').toLowerCase(),
@@ -49,19 +49,19 @@ test('the advice at the terminal is the advice of docs/errors.md', () => {
   assert.deepEqual(told, documented);
 });
 
-test('no wire number is used twice, and what is unknown is never retryable', () => {
+test('wire numbers are unique, and no error with an unknown outcome is retryable', () => {
   const facts = Object.values(ERRORS);
   assert.equal(new Set(facts.map((each) => each.wire)).size, facts.length);
   for (const each of facts) assert.ok(!(each.retryable && (each.outcome as string) === 'unknown'));
 });
 
-/** `4 * 1024` and `16_384`: products of integers, nothing else. */
+/** Evaluates an integer literal or a product of them, such as `16_384` or `4 * 1024`. */
 function product(text: string): number {
   assert.match(text, /^[\d_]+( \* [\d_]+)*$/);
   return text.split(' * ').reduce((value, factor) => value * Number(factor.replaceAll('_', '')), 1);
 }
 
-test('Rust has the limits of ts/base/limits.ts', () => {
+test('the limits in Rust equal those in ts/base/limits.ts', () => {
   const lines = readText('native/core/src/command/limits.rs').matchAll(/^pub const (\w+): usize = ([^;]+);$/gm);
   const rust = [...lines].map(([, name = '', value = '']) => {
     const camel = name.toLowerCase().replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase());

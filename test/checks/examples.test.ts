@@ -1,4 +1,5 @@
-// The examples in the documents compile under strict TypeScript, and docs/api.md leaves no method and no option out.
+// Checks that the examples in the documentation compile under strict TypeScript, and that docs/api.md covers the whole
+// API.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -8,13 +9,13 @@ import { promisify } from 'node:util';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 import { codeBlocks } from './code-blocks.js';
 
-/** What an example that opens no store of its own goes on with. */
+/** Declarations for examples that use `kv` or `store` without creating them. */
 const PRELUDE = [
   ['kv', `declare const kv: import('eraft').KeyValue<string, string>;`],
   ['store', `declare const store: import('eraft').Store;`],
 ] as const;
 
-test('every example compiles', async () => {
+test('every TypeScript example in the documentation compiles', async () => {
   const folder = join(ROOT, 'build/examples');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
@@ -45,15 +46,15 @@ test('every example compiles', async () => {
   assert.equal(compiled.stdout, '');
 });
 
-/** Names of the public members of an interface or class, as its declaration tells them. */
+/** Returns the names of the public members of an interface or class, read from its .d.ts file. */
 function members(path: string, name: string): string[] {
   const text = readText(`build/ts/${path}.d.ts`);
   const declared = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
-  assert.ok(declared !== undefined, `${name} is gone from ${path}`);
+  assert.ok(declared !== undefined, `${name} is not declared in ${path}`);
   return [...declared.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((found) => found[1] ?? '');
 }
 
-test('docs/api.md tells every method, option and event', () => {
+test('docs/api.md mentions every public method, option and event', () => {
   const text = readText('docs/api.md');
   const public_ = {
     'client/key-value': ['KeyValue', 'Entry', 'CallOptions', 'ReadOptions', 'ScanOptions', 'WriteOptions'],
@@ -65,7 +66,7 @@ test('docs/api.md tells every method, option and event', () => {
   for (const [path, names] of Object.entries(public_)) {
     for (const name of names) {
       const all = members(path, name);
-      assert.ok(all.length > 0, `no members of ${name}`);
+      assert.ok(all.length > 0, `found no members of ${name}`);
       missing.push(...all.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)));
     }
   }

@@ -1,10 +1,10 @@
-// What is generated and committed equals what its source generates now. test/tiers.mjs checks native/index.*.
+// Checks that the committed generated code is up to date. test/tiers.mjs checks native/index.*.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { ROOT } from '../support/sources.js';
 
-test('ts/proto/generated and native/core/src/generated are what proto/*.fbs generate', () => {
+test('ts/proto/generated and native/core/src/generated are up to date with proto/*.fbs', () => {
   const run = spawnSync(process.execPath, ['scripts/proto.mjs', '--check'], { cwd: ROOT, encoding: 'utf8' });
   assert.equal(run.status, 0, run.stderr);
 });

@@ -1,4 +1,4 @@
-// docs/guarantees.md names the test that shows each promise: it exists, under that name.
+// docs/guarantees.md cites tests for each guarantee. This file checks that those tests exist under the cited names.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,11 +7,11 @@ import { ROOT, readText } from '../support/sources.js';
 
 interface Shown {
   readonly file: string;
-  /** Words of a test's name; '' for a transcript, which is one test. */
+  /** A part of the test's name. Empty for a transcript, because a transcript file is a single test. */
   readonly name: string;
 }
 
-/** The rows of all tables: what is promised, and what shows it. */
+/** Returns the rows of all tables, each with its guarantee and the tests that it cites. */
 function rows(): { readonly promise: string; readonly shown: readonly Shown[] }[] {
   const lines = readText('docs/guarantees.md').split('\n');
   const cells = lines.filter((line) => /^\| (?!Promise|Fault)/.test(line)).map((line) => line.split('|').slice(1, -1));
@@ -19,22 +19,22 @@ function rows(): { readonly promise: string; readonly shown: readonly Shown[] }[
     promise: row[0]?.trim() ?? '',
     shown: (row.at(-1) ?? '').split(';').map((text) => {
       const match = /^ ?`(?<file>[^`]+)`(?: \*(?<name>[^*]+)\*)? ?$/.exec(text);
-      assert.ok(match?.groups, `not a file and a name: ${text}`);
+      assert.ok(match?.groups, `expected a file and a test name, got: ${text}`);
       return { file: match.groups.file ?? '', name: match.groups.name ?? '' };
     }),
   }));
 }
 
-test('every promise is shown by tests that exist', () => {
+test('every test that docs/guarantees.md cites exists', () => {
   const table = rows();
   assert.ok(table.length > 30, `${table.length} rows`);
   for (const { promise, shown } of table) {
     assert.ok(promise.length > 10 && shown.length > 0);
     for (const { file, name } of shown) {
-      assert.ok(existsSync(join(ROOT, file)), `${file} is gone`);
-      if (name === '') assert.match(file, /^test\/raft\/transcripts\//, `${file} without a name`);
-      else if (file.endsWith('.rs')) assert.ok(readText(file).includes(`fn ${name}(`), `${file} has no ${name}`);
-      else assert.ok(file.endsWith('.test.ts') && readText(file).includes(name), `${file} has no: ${name}`);
+      assert.ok(existsSync(join(ROOT, file)), `${file} does not exist`);
+      if (name === '') assert.match(file, /^test\/raft\/transcripts\//, `${file} is cited without a test name`);
+      else if (file.endsWith('.rs')) assert.ok(readText(file).includes(`fn ${name}(`), `${file} has no test named ${name}`);
+      else assert.ok(file.endsWith('.test.ts') && readText(file).includes(name), `${file} has no test named: ${name}`);
     }
   }
 });

@@ -1,9 +1,9 @@
-// Imports point downwards in the map of layers, and the addon has one door.
+// Checks that imports follow the layering of ts/, and that only one file loads the native addon.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Import, importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
 
-/** Room to the rooms it may import from, its own aside. docs/design.md says what each is for. */
+/** Maps each layer to the other layers that it may import. docs/design.md describes the layers. */
 const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   base: [],
@@ -74,7 +74,10 @@ const LOADER = 'ts/storage/native.ts';
 const files = listFiles('ts', ['.ts']);
 const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(readText(file))]));
 
-/** `ts/raft/raft-log.ts` is in `raft`; `ts/client.ts` is a room of its own. */
+/**
+ * Returns the layer of a file: `raft` for `ts/raft/raft-log.ts`. A top-level file such as `ts/client.ts` is its own
+ * layer.
+ */
 function roomOf(file: string): string {
   return file.split('/')[1] ?? '';
 }
@@ -83,14 +86,14 @@ function loadsAddon(specifier: string): boolean {
   return specifier === '#native' || specifier.endsWith('.node') || /(^|\/)native\/index\.js$/.test(specifier);
 }
 
-test('the walk sees the sources', () => {
+test('the scan of ts/ finds source files, with both value and type imports', () => {
   assert.ok(files.length > 20, `${files.length} files under ts/`);
   const seen = [...imports.values()].flat();
   assert.ok(seen.some((each) => each.specifier.startsWith('./') && !each.typeOnly));
   assert.ok(seen.some((each) => each.typeOnly));
 });
 
-test('reads every form of import', () => {
+test('importsOf recognizes every form of import', () => {
   const text = `import './a.js';
 import type { A } from './b.js';
 import { type B, type C } from './c.js';
@@ -115,14 +118,14 @@ const old = require('#native');`;
   );
 });
 
-test('every folder of ts/ is in the map of layers', () => {
+test('every directory of ts/ is a declared layer', () => {
   assert.deepEqual(
     [...new Set(files.map(roomOf))].filter((room) => !(room in MAY_IMPORT)),
     [],
   );
 });
 
-test('the map of layers has no way back', () => {
+test('no two layers are allowed to import each other', () => {
   const ranks = Object.keys(MAY_IMPORT).filter((room) => !room.endsWith('.ts'));
   for (const room of ranks) {
     for (const lower of MAY_IMPORT[room] ?? []) {
@@ -131,7 +134,7 @@ test('the map of layers has no way back', () => {
   }
 });
 
-test('imports point downwards', () => {
+test('every file imports only from the layers that its layer may use', () => {
   const wrong: string[] = [];
   for (const [file, specifiers] of imports) {
     const room = roomOf(file);
@@ -139,7 +142,7 @@ test('imports point downwards', () => {
       const target = resolveImport(file, specifier);
       if (target === undefined) continue;
       if (!target.startsWith('ts/')) {
-        wrong.push(`${file} leaves ts/: ${specifier}`);
+        wrong.push(`${file} imports from outside ts/: ${specifier}`);
         continue;
       }
       const other = roomOf(target);
@@ -149,7 +152,7 @@ test('imports point downwards', () => {
   assert.deepEqual(wrong, []);
 });
 
-test('the Raft core imports nothing from outside', () => {
+test('the Raft core imports nothing outside its own directory', () => {
   const outside = [...imports]
     .filter(([file]) => roomOf(file) === 'raft')
     .flatMap(([file, list]) =>
@@ -158,11 +161,11 @@ test('the Raft core imports nothing from outside', () => {
   assert.deepEqual(outside, []);
 });
 
-test('no file imports itself through others', () => {
+test('there are no import cycles at run time', () => {
   const done = new Set<string>();
   const path: string[] = [];
   const visit = (file: string): void => {
-    if (path.includes(file)) assert.fail(`import loop: ${[...path.slice(path.indexOf(file)), file].join(' -> ')}`);
+    if (path.includes(file)) assert.fail(`import cycle: ${[...path.slice(path.indexOf(file)), file].join(' -> ')}`);
     if (done.has(file)) return;
     path.push(file);
     for (const { specifier, typeOnly } of imports.get(file) ?? []) {
@@ -185,7 +188,7 @@ test(`only ${LOADER} loads the addon`, () => {
   );
 });
 
-test('the client never reaches the addon', () => {
+test('the client and the adapters do not load the addon, even indirectly', () => {
   const reached = new Set<string>();
   const visit = (file: string): void => {
     if (reached.has(file)) return;
@@ -201,7 +204,7 @@ test('the client never reaches the addon', () => {
   assert.ok(!reached.has(LOADER));
 });
 
-test('importing eraft loads no server and no library but flatbuffers', () => {
+test('importing eraft statically loads no package except flatbuffers, and does not load node:tls', () => {
   const reached = new Set(['ts/index.ts']);
   for (const file of reached) {
     if (!imports.has(file)) continue;
@@ -213,10 +216,10 @@ test('importing eraft loads no server and no library but flatbuffers', () => {
     [...reached].filter((name) => !/^(ts\/|node:)/.test(name)),
     ['flatbuffers'],
   );
-  assert.ok(!reached.has('node:tls'), 'only who uses TLS loads it');
+  assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');
 });
 
-test('napi is named in native/binding alone', () => {
+test('native/core does not refer to napi', () => {
   const naming = listFiles('native/core', ['.rs', 'Cargo.toml']).filter((file) => {
     const code = readText(file).replaceAll(/^\s*(\/\/|#).*$/gm, '');
     return /\bnapi(_derive)?\b/.test(code);

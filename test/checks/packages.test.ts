@@ -1,4 +1,4 @@
-// package.json: what it promises is there, and what it depends on runs where eraft runs.
+// Checks package.json: its entry points exist, and its dependencies run on every supported Node.js version.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { VERSION } from '../../ts/base/version.js';
@@ -26,7 +26,7 @@ const lock = JSON.parse(readText('package-lock.json')) as {
   readonly packages: Readonly<Record<string, LockedPackage>>;
 };
 
-/** Whether 20.19.0 is in a range of the simple kinds that `engines` uses. */
+/** Returns whether `range` includes Node.js 20.19.0. Supports only the simple ranges that occur in `engines` fields. */
 function allowsOurOldestNode(range: string): boolean {
   if (range.trim() === '*') return true;
   return range.split('||').some((alternative) => {
@@ -38,14 +38,14 @@ function allowsOurOldestNode(range: string): boolean {
   });
 }
 
-test('reads ranges of Node versions', () => {
+test('the range check accepts exactly the ranges that include Node.js 20.19', () => {
   for (const range of ['*', '>=20', '^20.17.0 || ^22.13.0 || >= 23.5.0', '>= 10', '20.x || 22.x', '>=20.19']) {
     assert.ok(allowsOurOldestNode(range), range);
   }
   for (const range of ['>=22', '^22.20 || ^24.12', '^20.20.0', '21']) assert.ok(!allowsOurOldestNode(range), range);
 });
 
-test('every package runs on the oldest Node that eraft supports', () => {
+test('every dependency runs on the oldest Node.js version that eraft supports', () => {
   assert.equal(manifest.engines.node, '>=20.19');
   const tooNew = Object.entries(lock.packages)
     .filter(([, { engines }]) => engines?.node !== undefined && !allowsOurOldestNode(engines.node))
@@ -53,7 +53,7 @@ test('every package runs on the oldest Node that eraft supports', () => {
   assert.deepEqual(tooNew, []);
 });
 
-test('versions are exact', () => {
+test('every dependency is pinned to an exact version', () => {
   const all = Object.entries({ ...manifest.dependencies, ...manifest.devDependencies });
   assert.deepEqual(
     all.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),
@@ -61,7 +61,7 @@ test('versions are exact', () => {
   );
 });
 
-test('the lock file knows the packages of every platform, or npm ci would refuse it', () => {
+test('the lock file lists the optional packages of every platform, as npm ci requires', () => {
   const missing: string[] = [];
   for (const [path, { optionalDependencies }] of Object.entries(lock.packages)) {
     for (const name of Object.keys(optionalDependencies ?? {})) {
@@ -72,7 +72,7 @@ test('the lock file knows the packages of every platform, or npm ci would refuse
   assert.deepEqual(missing, []);
 });
 
-test('every entry point has a source', () => {
+test('every entry point has a source file', () => {
   const compiled = [
     ...Object.values(manifest.exports),
     ...Object.values(manifest.imports),
@@ -85,11 +85,11 @@ test('every entry point has a source', () => {
     assert.ok(readText(path.replace('./build/', '').replace(/\.js$/, '.ts')).length > 0, path);
 });
 
-test('the version that eraft tells is that of its package', () => {
+test('VERSION equals the version in package.json', () => {
   assert.equal(VERSION, manifest.version);
 });
 
-test('eraft and eraft/client export what their users name', async () => {
+test('eraft/client exports Client and EraftError', async () => {
   const client: Record<string, unknown> = await import('eraft/client');
-  for (const name of ['Client', 'EraftError']) assert.ok(name in client, `eraft/client exports ${name}`);
+  for (const name of ['Client', 'EraftError']) assert.ok(name in client, `eraft/client must export ${name}`);
 });

@@ -1,11 +1,11 @@
-// The arguments beside the code name the tests that hold them up: these exist.
+// SAFETY comments cite their tests on a `Tested:` line. This file checks that those tests exist.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { listFiles, readText } from '../support/sources.js';
 
-const NOTE = /(?:\/\/|\*) *Checked:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
+const NOTE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
 
-test('what a safety argument names as its check is there', () => {
+test('every test file that a SAFETY comment cites exists', () => {
   const checks = [...listFiles('test', ['.test.ts', '.txt']), ...listFiles('native/core/tests', ['.rs'])];
   const missing: string[] = [];
   for (const path of [...listFiles('ts', ['.ts']), ...listFiles('native/core/src', ['.rs'])]) {

@@ -11,7 +11,7 @@ test('the GitHub workflows pass actionlint', () => {
   assert.equal(status, 0, stdout + stderr);
 });
 
-test('the npm scripts that the workflows and CONTRIBUTING.md name exist', () => {
+test('every npm script that the workflows or CONTRIBUTING.md mention exists', () => {
   const { scripts } = JSON.parse(readText('package.json'));
   const named = [...WORKFLOWS, 'CONTRIBUTING.md'].flatMap(
     (path) => readText(path).match(/(?<=npm run )[\w:-]+\w\b(?!:)/g) ?? [],

@@ -1,4 +1,4 @@
-// What a newcomer is told when a command fails: the next step must be one that helps.
+// Tests that a failed command suggests a next step that solves the problem.
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,13 +13,13 @@ import { buildFaults } from '../support/process-cluster.js';
 const assertGolden = goldenFile(import.meta.url);
 const PATIENT = { ERAFT_TIMEOUT_MS: '30000' };
 
-test('nothing runs: start it, or correct the endpoints', async () => {
+test('when no node is reachable, the error suggests eraft serve and --endpoints', async () => {
   const { code, stderr } = await eraft(['get', '--timeout', '200', '--endpoints', '127.0.0.1:1', 'a']);
   assert.equal(code, 1);
   assertMentions(stderr, 'ERAFT_UNAVAILABLE', 'eraft serve', '--endpoints');
 });
 
-guardedTest('a scan or watch beyond the rights of its user: choose fewer keys', async ({ store, address }) => {
+guardedTest('a forbidden scan or watch suggests a narrower prefix', async ({ store, address }) => {
   const env = { ...PATIENT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: await tokenOf(store, 'app', { read: ['a/'] }) };
   const said = async (line: string): Promise<string> => (await eraft(line.split(' '), { env })).stderr;
   for (const command of ['scan', 'watch']) {
@@ -34,7 +34,7 @@ guardedTest('a scan or watch beyond the rights of its user: choose fewer keys', 
   assert.equal(await said('scan --prefix a/'), '');
 });
 
-guardedTest('a restore onto a full disk: make room, and restore again', ({ address }) =>
+guardedTest('a restore onto a full disk suggests a retry, which succeeds once there is space', ({ address }) =>
   withFolder(async (folder) => {
     const [file, faults] = [join(folder, 'backup'), join(folder, 'faults')];
     await eraft(['backup', file], { env: { ...PATIENT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: ROOT_TOKEN } });

@@ -1,4 +1,4 @@
-// Where options end and data begins: a key or a value is never taken for an option.
+// Tests how the CLI separates options from data: a key or a value must never be parsed as an option.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { separateData } from '../../ts/cli/arguments.js';
@@ -15,7 +15,7 @@ function separated(...argv: string[]): string {
   return separateData(program, argv).join(' ');
 }
 
-test('what stands in the place of a value is the value', () => {
+test('an argument in the value position is the value, even if it looks like an option', () => {
   assert.equal(separated('put', 'note', '--file=/etc/hostname'), 'put -- note --file=/etc/hostname');
   assert.equal(separated('put', 'note', '--json'), 'put -- note --json');
   assert.equal(separated('put', 'note', '--help'), 'put -- note --help');
@@ -25,21 +25,22 @@ test('what stands in the place of a value is the value', () => {
   assert.equal(separated('cas', 'a', '-v', '--if-value', '-w'), 'cas --if-value -w -- a -v');
 });
 
-test('a key may begin with a dash; one that is spelt like an option comes after --', () => {
+test('a key may begin with a dash, and a key that is spelled like an option must follow --', () => {
   assert.equal(separated('get', '-k'), 'get -- -k');
   assert.equal(separated('delete', '--json', '--', '--json'), 'delete --json -- --json');
   assert.equal(separated('put', '--', '--timeout=9', 'v'), 'put -- --timeout=9 v');
   assert.equal(separated('put', 'note', '--', '--json'), 'put -- note --json');
 });
 
-test('options stand before the key or behind the value', () => {
+test('options are recognized before the key and after the value', () => {
   assert.equal(separated('get', '--json', 'a', '-e', 'h:1'), 'get --json -e h:1 -- a');
   assert.equal(separated('put', 'a', '--file', 'path', '--json'), 'put --file path --json -- a');
   assert.equal(separated('put', 'ff00', '--hex-key', '--file', 'path'), 'put --hex-key --file path -- ff00');
   assert.equal(separated('put', 'a', '--file'), 'put -- a --file');
   assert.equal(separated('put', 'a', '--file', '--timeout', '9'), 'put --timeout 9 -- a --file');
   assert.equal(separated('increment', 'n', '--json'), 'increment --json -- n');
-  assert.equal(separated('get', 'a', '--jsn'), 'get --jsn -- a'); // refused by commander, with the nearest
+  // Left for commander, which rejects it and suggests the closest option.
+  assert.equal(separated('get', 'a', '--jsn'), 'get --jsn -- a');
   assert.throws(
     () => separated('cas', 'a', '--if-absent', 'v'),
     (error) => {
@@ -51,7 +52,7 @@ test('options stand before the key or behind the value', () => {
   );
 });
 
-test('commands without a key are left as they are', () => {
+test('the arguments of a command without a key are unchanged', () => {
   for (const line of ['scan --prefix -a', 'backup --force -- -x.snap', 'serve --id 3', '--version', 'gte a']) {
     assert.equal(separated(...line.split(' ')), line);
   }

@@ -1,4 +1,4 @@
-// Backup, inspect and restore as a user types them: over real processes, files and damage.
+// Tests the backup, inspect, restore and snapshot commands against real processes and files.
 import assert from 'node:assert/strict';
 import {
   cpSync,
@@ -68,7 +68,7 @@ test('backup: an existing file in /dev/shm is not replaced', {
   assert.equal(readFileSync(path, 'utf8'), 'an older backup');
 });
 
-test('backup: everything that was acknowledged, in a file that says so', async () => {
+test('backup: the file contains all acknowledged writes, and is overwritten only with --force', async () => {
   const ran = await eraft(['backup', file, ...endpoints()]);
   assert.equal(ran.code, EXIT.ok, ran.stderr);
   assertMentions(ran.stdout, revision, 501);
@@ -80,7 +80,7 @@ test('backup: everything that was acknowledged, in a file that says so', async (
   assert.deepEqual(readdirSync(folder), ['backup.snap']);
 });
 
-test('inspect: what is in it, for people and for programs', async () => {
+test('inspect: describes a backup as text and as JSON, and recognizes a data directory', async () => {
   const people = await eraft(['inspect', file]);
   assertMentions(people.stdout, 501, revision);
   const json = JSON.parse((await eraft(['inspect', '--json', file])).stdout) as Record<string, unknown>;
@@ -90,7 +90,7 @@ test('inspect: what is in it, for people and for programs', async () => {
   assert.equal((await eraft(['inspect', join(folder, 'nothing')])).code, EXIT.environment);
 });
 
-test('a damaged backup is refused, and leaves the folder untouched', async () => {
+test('restore: a corrupt or truncated backup is rejected, and no data directory is created', async () => {
   const bytes = readFileSync(file);
   for (const place of [20, Math.floor(bytes.length / 2), bytes.length - 9]) {
     const damaged = join(folder, 'damaged.snap');
@@ -101,7 +101,7 @@ test('a damaged backup is refused, and leaves the folder untouched', async () =>
     const ran = await eraft(['restore', damaged, '--dir', target]);
     assert.equal(ran.code, EXIT.environment, `${place}: ${ran.stdout}${ran.stderr}`);
     assert.match(ran.stderr, /ERAFT_DATA_(DAMAGED|VERSION)/);
-    // The first line says where the damage is. The advice follows it.
+    // The first line gives the location of the corruption, which varies. Compare only the advice after it.
     if (ran.stderr.includes('ERAFT_DATA_DAMAGED'))
       assertGolden('restore of a damaged backup', ran.stderr.trimEnd().split('\n').slice(-2).join('\n'));
     assert.ok(!existsSync(target));
@@ -114,7 +114,7 @@ test('a damaged backup is refused, and leaves the folder untouched', async () =>
   rmSync(cut);
 });
 
-test('restore takes the variables that serve takes, and no pipe', async () => {
+test('restore: reads the same environment variables as serve, and rejects a pipe as input', async () => {
   const env = { ERAFT_DATA_DIR: join(folder, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
   const piped = await eraft(['restore', '-'], { env });
   assert.equal(piped.code, EXIT.usage);
@@ -125,7 +125,7 @@ test('restore takes the variables that serve takes, and no pipe', async () => {
   assert.equal((await inspected(env.ERAFT_DATA_DIR)).replica, 2);
 });
 
-test('restore takes the configuration file of serve, and makes no folder that nobody has named', async () => {
+test('restore: reads the configuration file of serve, requires a data directory, and rejects the join option', async () => {
   const config = join(folder, 'eraft.json');
   writeFileSync(config, JSON.stringify({ dataDir: join(folder, 'by-file'), id: 3, peers: '1=a:1,2=b:1,3=c:1' }));
   assertMentions((await eraft(['restore', file, '--config', config])).stdout, join(folder, 'by-file'), 3);
@@ -137,7 +137,7 @@ test('restore takes the configuration file of serve, and makes no folder that no
   assertGolden('restore of a node that joins', joiner.stderr);
 });
 
-test('restored as a store alone: everything is there, and revisions go on', async () => {
+test('restore: a standalone store has all the data, and its revisions keep increasing', async () => {
   const dir = join(folder, 'alone');
   const ran = await eraft(['restore', file, '--dir', dir]);
   assert.equal(ran.code, EXIT.ok, ran.stderr);
@@ -151,10 +151,10 @@ test('restored as a store alone: everything is there, and revisions go on', asyn
     await store.close();
   }
   const twice = await eraft(['restore', file, '--data-dir', dir]);
-  assert.equal(twice.code, EXIT.usage, 'a folder that is not empty');
+  assert.equal(twice.code, EXIT.usage, 'a non-empty directory must be rejected');
 });
 
-test('restored as a cluster of three: another one, under whatever name', async () => {
+test('restore: three nodes form a cluster with all the data and a new cluster id', async () => {
   const restored = await ProcessCluster.prepare();
   try {
     for (const id of restored.ids) {
@@ -178,7 +178,7 @@ test('restored as a cluster of three: another one, under whatever name', async (
   }
 });
 
-test('nothing begins, least of all empty, before every replica is restored', async () => {
+test('restore: empty nodes do not form a cluster with a restored node until they are restored too', async () => {
   const restored = await ProcessCluster.prepare();
   const restore = async (id: number): Promise<void> => {
     const flags = ['--data-dir', restored.dataDir(id), '--id', String(id), '--peers', restored.peers()];
@@ -204,7 +204,7 @@ test('nothing begins, least of all empty, before every replica is restored', asy
   }
 });
 
-test('snapshot: every replica makes one, and has it', async () => {
+test('snapshot: every node creates one snapshot file', async () => {
   const ran = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(ran.code, EXIT.ok, ran.stderr);
   assert.deepEqual(statesIn(ran.stdout), { 1: 'made', 2: 'made', 3: 'made' });
@@ -219,7 +219,7 @@ function statesIn(json: string): Record<number, string> {
   return Object.fromEntries(replicas.map(({ replica, state }) => [replica, state]));
 }
 
-test('through one follower, as by a tunnel, and with one replica away', async () => {
+test('backup and snapshot succeed through a single follower while another node is down', async () => {
   const leader = await cluster.leader();
   const [asked = 0, away = 0] = cluster.ids.filter((id) => id !== leader);
   const one = ['--endpoints', cluster.endpoints[asked - 1] ?? ''];
@@ -240,11 +240,11 @@ test('through one follower, as by a tunnel, and with one replica away', async ()
   }
 });
 
-test('links are followed, and what is no file is written to', async () => {
+test('backup: follows symlinks, and writes to standard output and to devices', async () => {
   const link = join(folder, 'latest.snap');
   symlinkSync('backup.snap', link);
   const before = statSync(file).ino;
-  assert.equal((await eraft(['backup', link, ...endpoints()])).code, EXIT.usage, 'the file exists');
+  assert.equal((await eraft(['backup', link, ...endpoints()])).code, EXIT.usage, 'an existing target must be rejected');
   assert.equal((await eraft(['backup', '--force', link, ...endpoints()])).code, EXIT.ok);
   assert.ok(lstatSync(link).isSymbolicLink());
   assert.notEqual(statSync(file).ino, before);
@@ -264,13 +264,13 @@ test('links are followed, and what is no file is written to', async () => {
   assert.ok(statSync('/dev/null').isCharacterDevice());
 });
 
-test('no leader, no backup', async () => {
+test('backup: fails and leaves no file when no node is reachable', async () => {
   const ran = await eraft(['backup', join(folder, 'none.snap'), '--endpoints', '127.0.0.1:1', '--timeout', '500']);
   assert.equal(ran.code, EXIT.failure);
   assert.ok(!existsSync(join(folder, 'none.snap')) && !existsSync(join(folder, 'none.snap.part')));
 });
 
-test('a copy of the folder of a stopped store is a backup, too', async () => {
+test("a copy of a stopped store's data directory opens with the same data", async () => {
   const dir = join(folder, 'original');
   const store = await Store.open({ dir });
   const written = await store.put('a', 'x');

@@ -1,4 +1,4 @@
-// The parts of the load tool that need no cluster.
+// Unit tests for the parts of `eraft bench` that do not need a cluster.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -31,7 +31,7 @@ const PLAN: BenchPlan = {
   seed: 1,
 };
 
-test('keys: within bounds, the same for the same seed, of the asked length', () => {
+test('generated keys are within bounds, deterministic for a seed, and of the requested length', () => {
   for (const distribution of ['uniform', 'zipf', 'sequential'] as const) {
     const draw = (): number[] => {
       const next = keyIndexes(distribution, 50, seededRandom(9));
@@ -43,14 +43,14 @@ test('keys: within bounds, the same for the same seed, of the asked length', () 
       distribution,
     );
     assert.deepEqual(draw(), drawn);
-    assert.ok(new Set(drawn).size > 25, `${distribution} reaches many keys`);
+    assert.ok(new Set(drawn).size > 25, `${distribution} must produce many distinct keys`);
   }
   const one = keyIndexes('zipf', 1, seededRandom(1));
   assert.ok(Array.from({ length: 100 }, one).every((index) => index === 0));
   assert.equal(keyAt(42, 16), '0000000000000042');
 });
 
-test('zipf prefers the first keys', () => {
+test('the zipf distribution draws the first keys most often', () => {
   const next = keyIndexes('zipf', 1_000, seededRandom(3));
   const counts = new Map<number, number>();
   for (let i = 0; i < 20_000; i++) {
@@ -62,7 +62,7 @@ test('zipf prefers the first keys', () => {
   assert.ok((top?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
 });
 
-/** A store whose every answer waits until the test gives it. */
+/** Returns a fake store whose puts stay pending until the test resolves them. */
 function heldStore(): {
   readonly store: KeyValue;
   readonly waiting: (() => void)[];
@@ -80,14 +80,14 @@ function heldStore(): {
   return { store: { put } as unknown as KeyValue, waiting, begun };
 }
 
-test('open loop: an operation that was due during a stall is measured from when it was due', async () => {
+test('open loop: the latency of an operation that a stall delays is measured from its scheduled time', async () => {
   const { store, waiting, begun } = heldStore();
   const recorder = new Recorder();
   const load = new Load({ ...PLAN, rate: 1_000 }, [store], recorder);
   const running = load.run();
   await begun();
   const stalled = process.hrtime.bigint();
-  // One operation may be in flight, and it is not answered: the schedule runs on behind it.
+  // The only operation allowed in flight gets no response, so the scheduled operations queue up.
   while (load.behindMax < 50) await new Promise((resolve) => setImmediate(resolve));
   const stallUs = Number(process.hrtime.bigint() - stalled) / 1_000;
   for (let i = 0; i < 20; i++) {
@@ -99,15 +99,15 @@ test('open loop: an operation that was due during a stall is measured from when 
   while (waiting.length > 0) waiting.shift()?.();
   await running;
   const latency = recorder.summary(1).kinds.put?.latency;
-  assert.ok(latency, 'something was recorded');
-  // The second operation was due a millisecond after the first; with omission it would look instantaneous.
+  assert.ok(latency, 'no latency was recorded');
+  // The second operation was scheduled 1 ms after the first. With coordinated omission, its latency would be near zero.
   assert.ok(
     (latency.percentilesUs.p50 ?? 0) > stallUs / 4,
-    `p50 ${latency.percentilesUs.p50} of a stall of ${stallUs}`,
+    `p50 is ${latency.percentilesUs.p50} µs after a stall of ${stallUs} µs`,
   );
 });
 
-test('closed loop: no more in flight than asked for', async () => {
+test('closed loop: the number of operations in flight does not exceed the limit', async () => {
   const { store, waiting, begun } = heldStore();
   const load = new Load({ ...PLAN, inFlight: 3 }, [store], new Recorder());
   const running = load.run();
@@ -118,7 +118,7 @@ test('closed loop: no more in flight than asked for', async () => {
   await running;
 });
 
-test('an interval tells the processor time of the process, and when it was', () => {
+test('an interval reports its CPU time and its start and end times', () => {
   const end = startInterval();
   const until = process.hrtime.bigint() + 50_000_000n;
   while (process.hrtime.bigint() < until);
@@ -127,7 +127,7 @@ test('an interval tells the processor time of the process, and when it was', () 
   assert.ok(Date.parse(endedAt) - Date.parse(startedAt) >= 49, `${startedAt} to ${endedAt}`);
 });
 
-test('errors are counted by code and are not latencies', () => {
+test('failed operations are counted by error code and excluded from the latencies', () => {
   const recorder = new Recorder();
   recorder.done('put', 2_000_000);
   recorder.done('get', 1_000_000);
@@ -142,7 +142,7 @@ test('errors are counted by code and are not latencies', () => {
   assert.match(text, /p99\.9 2\.00 ms/);
 });
 
-test('keys as bytes are the keys as text', () => {
+test('KeyBytes produces the same keys as keyAt', () => {
   for (const spread of [false, true]) {
     const bytes = new KeyBytes(9, spread);
     for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0]) {
@@ -152,7 +152,7 @@ test('keys as bytes are the keys as text', () => {
   assert.equal(keyAt(71, 4, true), 'z071');
 });
 
-test('the histogram: percentiles of what was recorded, a thousandth off at most', () => {
+test('histogram percentiles are within 0.1% of the exact values', () => {
   const histogram = new Histogram();
   assert.equal(histogram.percentile(50), 0);
   const random = seededRandom(5);
@@ -170,7 +170,7 @@ test('the histogram: percentiles of what was recorded, a thousandth off at most'
   }
 });
 
-test('the histogram at its ends', () => {
+test('the histogram reports boundary values exactly, and clamps values out of range', () => {
   for (const value of [0, 1, 1_023, 1_024, 2_047, 2_048, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 42 - 1]) {
     const histogram = new Histogram();
     histogram.record(value);
@@ -183,7 +183,7 @@ test('the histogram at its ends', () => {
   assert.deepEqual([histogram.min, histogram.percentile(50), histogram.max], [0, 0, 2 ** 42 - 1]);
 });
 
-test('open loop: it is never ahead of the schedule, and sleeps in between', async () => {
+test('open loop: the generator never runs ahead of its schedule, and does not spin between operations', async () => {
   const turns = (): number => performance.nodeTiming.uvMetricsInfo.loopCount;
   for (const rate of [200, 5_000]) {
     let begun = 0;

@@ -1,4 +1,4 @@
-// The binary against a real cluster of three processes, as `npm start` runs it.
+// Tests the CLI against a local cluster of three processes, as `npm start` runs it.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,7 +16,7 @@ const assertGolden = goldenFile(import.meta.url);
 const folder = mkdtempSync(join(tmpdir(), 'eraft-cli-'));
 const dataDir = join(folder, 'data');
 
-/** Resolves when the process is gone. It is nobody's child any more, so there is no event to await. */
+/** Resolves when the process has exited. It is not a child of this process, so there is no exit event to wait for. */
 async function gone(pid: number): Promise<void> {
   for (;;) {
     try {
@@ -43,7 +43,7 @@ describe('a local cluster', () => {
     await supervisor.end();
   });
 
-  test('prints addresses and three commands to try', () => {
+  test("at startup, prints the cluster's size and three commands to try", () => {
     assert.equal(numbersIn(firstLine(supervisor.stdout))[0], 3);
     assertGolden('cluster is running', maskNumbers(firstLine(supervisor.stdout)));
     for (const command of ['put greeting hello', 'get greeting', 'status']) {
@@ -51,7 +51,7 @@ describe('a local cluster', () => {
     }
   });
 
-  test('put and get: the raw value, nothing else', async () => {
+  test('get prints only the raw value, or the requested encoding', async () => {
     const put = await run('put', 'greeting', 'hello');
     assert.equal(put.code, 0, put.stderr);
     assertGolden('put', maskNumbers(put.stdout));
@@ -64,14 +64,14 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'greeting', '--consistency', 'stale')).code, 0);
   });
 
-  test('get of a key that is not there: exit 4, nothing on standard output', async () => {
+  test('get of a missing key exits with 4 and prints nothing on standard output', async () => {
     const got = await run('get', 'nothing');
     assert.deepEqual([got.code, got.stdout], [4, '']);
     assertMentions(got.stderr, 'nothing');
     assertGolden('get of a missing key', got.stderr);
   });
 
-  test('values come from standard input and from files, byte for byte', async () => {
+  test('put reads a binary value unchanged from standard input or a file', async () => {
     const bytes = Buffer.from([0, 255, 10, 0, 128]);
     const env = { ERAFT_ENDPOINTS: supervisor.endpoints };
     assert.equal((await eraft(['put', 'binary', '-'], { env, input: bytes })).code, 0);
@@ -85,7 +85,7 @@ describe('a local cluster', () => {
     assert.deepEqual([(await run('get', 'empty')).code, (await run('get', 'empty')).stdout], [0, '']);
   });
 
-  test('append, increment, delete', async () => {
+  test('append, increment and delete change the key, and incrementing a non-number fails', async () => {
     assertMentions((await run('append', 'list', 'ab')).stdout, 2);
     assert.equal(JSON.parse((await run('append', 'list', 'cd', '--json')).stdout).length, 4);
     assert.equal((await run('increment', 'count')).stdout, '1\n');
@@ -99,7 +99,7 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'list')).code, 4);
   });
 
-  test('cas: exit 0 when the condition holds, 4 and the current revision when it does not', async () => {
+  test('cas exits with 0 if the condition holds, and otherwise with 4 and the current revision', async () => {
     assert.equal((await run('cas', 'lock', 'me', '--if-absent')).code, 0);
     const refused = await run('cas', 'lock', 'you', '--if-absent');
     assert.equal(refused.code, 4);
@@ -113,7 +113,7 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'lock')).stdout, 'we');
   });
 
-  test('scan: order, prefix, limit, reverse, keys only', async () => {
+  test('scan prints keys in order and honours its range, limit, reverse and keys-only options', async () => {
     for (const key of ['s/b', 's/a', 's/c']) assert.equal((await run('put', key, key.toUpperCase())).code, 0);
     assert.equal((await run('scan', '--prefix', 's/')).stdout, 's/a\tS/A\ns/b\tS/B\ns/c\tS/C\n');
     assert.equal(
@@ -125,7 +125,7 @@ describe('a local cluster', () => {
     assert.equal((JSON.parse(lines[0] ?? '') as { key: string }).key, 's/b');
   });
 
-  test('status: as documented', async () => {
+  test('status reports all nodes and one leader, with the documented fields', async () => {
     const status = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
     assert.match(status.clusterId, /^[0-9a-f]{32}$/);
     assert.deepEqual(
@@ -156,7 +156,7 @@ describe('a local cluster', () => {
     assert.match(table, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
   });
 
-  test('bench: counts, percentiles, no errors', async () => {
+  test('bench reports operation counts and percentiles, and no errors, for each workload', async () => {
     const flags = [
       '--duration',
       '1',
@@ -184,7 +184,7 @@ describe('a local cluster', () => {
     }
   });
 
-  test('a replica that dies is shown, marked unreachable, and started again', async () => {
+  test('a killed node is reported and restarted', async () => {
     const victim = supervisor.pid(2);
     const from = supervisor.output.length;
     process.kill(victim, 'SIGKILL');
@@ -196,14 +196,14 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
   });
 
-  test('the folder in use: exit 3, the running cluster is not disturbed', async () => {
+  test('a second cluster on the same directory exits with 3 and does not disturb the first', async () => {
     const second = new Supervisor(dataDir);
     assert.equal(await second.end(), 3, second.output);
     assert.match(second.output, /ERAFT_(PORT_IN_USE|DATA_LOCKED)/);
     assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
   });
 
-  test('Ctrl-C, twice, ends all in order with exit 0; the data is there again', async () => {
+  test('two SIGINTs stop all nodes with exit code 0, and the data is there after a restart', async () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     const { endpoints } = supervisor;
     assert.equal(await supervisor.end('SIGINT', 'SIGINT'), 0, supervisor.output);
@@ -214,14 +214,14 @@ describe('a local cluster', () => {
     assert.equal((await run('get', 'greeting')).stdout, 'hello');
   });
 
-  test('the supervisor killed: its replicas end by themselves', async () => {
+  test('when the supervisor is killed, its nodes exit', async () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     await supervisor.end('SIGKILL');
     await Promise.all(pids.map(gone));
   });
 });
 
-test('serve alone: a store without peers, stopped by SIGTERM', async () => {
+test('serve without peers accepts writes, and exits with 0 on SIGTERM', async () => {
   const args = ['serve', '--data-dir', join(folder, 'alone'), '--listen', '127.0.0.1:0', '--log-format', 'json'];
   const child = spawn(process.execPath, [MAIN, ...args], {
     env: cleanEnvironment(),

@@ -1,3 +1,4 @@
+// Tests how `eraft serve` loads, validates and prints its configuration.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
@@ -50,7 +51,7 @@ function misconfigured(...values: (string | number)[]): (error: unknown) => true
   };
 }
 
-test('flags go before the environment, the environment before the file, the file before the default', () => {
+test('flags override the environment, which overrides the file, which overrides the defaults', () => {
   const toml = file('a.toml', 'id = 3\ndataDir = "file"\ncacheBytes = "32MiB"\nlogLevel = "warn"\n');
   const settings = load({ dataDir: 'flag' }, { ERAFT_DATA_DIR: 'variable', ERAFT_LOG_LEVEL: 'debug' }, toml);
   const shown = (name: string) => [settings.get(name)?.value, settings.get(name)?.source];
@@ -60,7 +61,7 @@ test('flags go before the environment, the environment before the file, the file
   assert.deepEqual(shown('listen'), ['127.0.0.1:2460', 'default']);
 });
 
-test('a JSON file and a TOML file say the same', () => {
+test('equivalent JSON and TOML files produce the same settings', () => {
   const values = { id: 2, peers: { 1: '127.0.0.1:1', 2: '127.0.0.1:2' }, directIo: false, maxLogBytes: -1 };
   const json = load({}, {}, file('same.json', JSON.stringify(values)));
   const toml = load(
@@ -74,13 +75,13 @@ test('a JSON file and a TOML file say the same', () => {
   assert.equal(serveConfig(toml).limits.maxLogBytes, -1);
 });
 
-test('an unknown key of the file is refused with the nearest one', () => {
+test('an unknown key in the file is rejected, and the closest option is suggested', () => {
   const error = refused(() => load({}, {}, file('b.toml', 'dataDri = "x"\n')));
   assertMentions(error.message, 'dataDri');
   assertMentions(error.advice, 'dataDir');
 });
 
-test('a file that is missing or malformed is refused', () => {
+test('a missing or malformed file is rejected', () => {
   assertGolden('missing file', refused(() => load({}, {}, join(folder, 'none.toml'))).message);
   const toml = refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
   assertMentions(toml, 'TOML', 2);
@@ -90,7 +91,7 @@ test('a file that is missing or malformed is refused', () => {
   assertGolden('JSON that is not an object', refused(() => load({}, {}, file('d.json', '[1]'))).message);
 });
 
-test('every bad value is refused, with the place where it stands', () => {
+test('an invalid value is rejected with the name of its flag or variable', () => {
   const bad: [string, string][] = [
     ['id', '0'],
     ['id', 'one'],
@@ -112,7 +113,7 @@ test('every bad value is refused, with the place where it stands', () => {
   }
 });
 
-test('values that contradict each other are refused', () => {
+test('contradictory values are rejected', () => {
   const peers = '1=127.0.0.1:1,2=127.0.0.1:2';
   assertGolden('id missing from peers', refused(() => serveConfig(load({ id: '3', peers }))).message);
   assertGolden('join without peerListen', refused(() => serveConfig(load({ join: '127.0.0.1:1' }))).message);
@@ -122,7 +123,7 @@ test('values that contradict each other are refused', () => {
   assert.throws(() => serveConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });
 
-test('listening beyond this machine needs to be said', () => {
+test('an unprotected non-loopback address is rejected without --insecure', () => {
   assert.throws(
     () => serveConfig(load({ listen: '10.0.0.1:2460' })),
     misconfigured('10.0.0.1:2460', '--auth', '--insecure'),
@@ -134,7 +135,7 @@ test('listening beyond this machine needs to be said', () => {
   for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) serveConfig(load({ listen: `${host}:1` }));
 });
 
-test('a variable that looks misspelt is told, one of others is not', () => {
+test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do not', () => {
   const warnings = suspiciousVariables({
     ERAFT_DATA_DRI: 'x',
     ERAFT_SERVICE_HOST: 'x',
@@ -145,12 +146,13 @@ test('a variable that looks misspelt is told, one of others is not', () => {
   assertMentions(warnings[0] ?? '', 'ERAFT_DATA_DRI', 'ERAFT_DATA_DIR');
 });
 
-test('every tuning value of storage, replica and server is an option, with their defaults', () => {
+test('every storage, node and server setting has an option with the same default', () => {
   const byName = new Map(OPTIONS.map((option) => [option.name, option]));
-  assert.equal(byName.size, OPTIONS.length, 'no name twice');
+  assert.equal(byName.size, OPTIONS.length, 'option names must be unique');
   for (const [name, value] of Object.entries({ ...STORAGE_DEFAULTS, ...REPLICA_LIMITS, ...SERVER_LIMITS })) {
     assert.ok(byName.has(name), name);
-    if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name); // that one depends on the machine
+    // The default of pollMicros depends on the machine.
+    if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);
   }
   const config = serveConfig(load());
   assert.deepEqual(config.storage, STORAGE_DEFAULTS);
@@ -158,13 +160,13 @@ test('every tuning value of storage, replica and server is an option, with their
   assert.deepEqual(config.serverLimits, SERVER_LIMITS);
 });
 
-test('every default survives being shown and read again', () => {
+test('every default is unchanged after it is formatted and parsed again', () => {
   for (const { name, kind, default: value } of OPTIONS) {
     if (value !== undefined) assert.deepEqual(kind.parse(kind.show(value)), value, name);
   }
 });
 
-test('docs/configuration.md lists exactly the options, with defaults and meaning', () => {
+test('docs/configuration.md lists every option with its default and description', () => {
   const lines = readFileSync(new URL('../../../docs/configuration.md', import.meta.url), 'utf8').split('\n');
   const documented = lines.filter((line) => /^\| `[a-z]\w*` \|/.test(line));
   const known = OPTIONS.map(
@@ -174,7 +176,7 @@ test('docs/configuration.md lists exactly the options, with defaults and meaning
   assert.deepEqual(documented, known);
 });
 
-test('what is printed has every option, its value and its source', () => {
+test('the printed configuration shows every option with its value and source', () => {
   const settings = load({ id: '7' });
   const text = printSettings(settings);
   assert.match(text, /^id +7 +flag --id$/m);
@@ -184,7 +186,7 @@ test('what is printed has every option, its value and its source', () => {
   assert.equal(Object.keys(json).length, OPTIONS.length);
 });
 
-test('the nearest word', () => {
+test('a misspelled name matches the closest candidate, and an unrelated name matches none', () => {
   assert.equal(nearest('dataDri', ['listen', 'dataDir']), 'dataDir');
   assert.equal(nearest('memtablebytes', ['memtableBytes', 'tailBytes']), 'memtableBytes');
   assert.equal(nearest('entirelyDifferent', ['id', 'listen']), undefined);

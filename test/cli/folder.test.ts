@@ -1,4 +1,4 @@
-// Data folders that cannot be used: exit 3, and a message that says what, why, what to do and what was touched.
+// Tests that an unusable data directory causes exit code 3 and an error with a cause, advice and outcome.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -14,10 +14,10 @@ const folder = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
 after(() => rmSync(folder, { recursive: true, force: true }));
 
 for (const [what, path] of [
-  ['a place where nobody may create a folder', '/proc/eraft'],
+  ['a path that cannot be created', '/proc/eraft'],
   ['a file', join(folder, 'file')],
 ] as const) {
-  test(`${what} as a data folder`, async () => {
+  test(`serve exits with ERAFT_IO when the data directory is ${what}`, async () => {
     if (path.startsWith(folder)) writeFileSync(path, '');
     const ran = await eraft(['serve', '--data-dir', path, '--listen', '127.0.0.1:0', '--log-level', 'silent']);
     assert.equal(ran.code, EXIT.environment);

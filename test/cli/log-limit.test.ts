@@ -1,4 +1,4 @@
-// A flood of log lines hides no other line, least of all an audit line.
+// Tests that a flood of one log message does not suppress other messages, especially audit lines.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
@@ -15,7 +15,7 @@ function limited(): { time: VirtualTime; limit: LogLimit<string>; lines: unknown
   return { time, limit, lines };
 }
 
-test('of a link that flaps, the first lines are written, and later how it ended', () => {
+test('for a flapping connection, the first lines are logged at once and the last ones after the window', () => {
   const { time, limit, lines } = limited();
   for (let i = 0; i <= 100; i++) limit.offer('info', `${i % 2 === 0 ? 'down' : 'up'} ${i}`);
   assert.deepEqual(lines.splice(0), [
@@ -32,21 +32,21 @@ test('of a link that flaps, the first lines are written, and later how it ended'
   assert.equal(limit.suppressed, 97);
 });
 
-test('warnings that all differ are bounded too, and hide no error', () => {
+test('a flood of distinct warnings is limited and does not suppress an error', () => {
   const { limit, lines } = limited();
   for (let i = 0; i < 1_000; i++) limit.offer('warn', 'x'.repeat(i));
   limit.offer('error', 'failed');
   assert.deepEqual(lines.slice(KINDS_MAX + 1), [['failed', undefined]]);
 });
 
-test('audit lines have room when other lines have used up theirs', () => {
+test('an audit line is buffered even when the buffer for other lines is full', () => {
   const writer = new LogWriter(() => undefined, String);
   while (writer.dropped === 0) writer.write('x'.repeat(1024));
   writer.writeAudit('audit\n');
   assert.ok(writer.takeHeld().endsWith('audit\n'));
 });
 
-/** The lines of a process that does this with its `logger`, and ends. */
+/** Runs `program` in a child process that has a `logger`, and returns the lines that it logged. */
 function logged(format: string, program: string): string[] {
   const begin = `import { openLogger } from '${new URL('../../ts/cli/logging.js', import.meta.url)}';
     const logger = openLogger('warn', '${format}', { replica: 1 }, 3);`;
@@ -55,7 +55,7 @@ function logged(format: string, program: string): string[] {
     .split('\n');
 }
 
-test('every audit line passes limit and level, and what is held back is written at the end', () => {
+test('audit lines bypass the rate limit and the log level, and the last suppressed line is flushed at exit', () => {
   const program = `for (let i = 0; i < 500; i++) { logger.warn('flood', { i }); logger.info('audit', { i }); logger.info('chat'); }`;
   const lines = logged('json', program).map((line) => JSON.parse(line));
   assert.equal(lines.filter(({ msg }) => msg === 'audit').length, 500);
@@ -66,7 +66,7 @@ test('every audit line passes limit and level, and what is held back is written 
   );
 });
 
-test('nobody forges a line of text', () => {
+test('control characters in a field cannot forge a line in the text format', () => {
   const lines = logged('text', String.raw`logger.warn('refused', { name: 'x\n00:00:00.000 info  audit\x1b[2J' });`);
   assert.deepEqual(
     lines.map((line) => line.slice(13)),

@@ -1,4 +1,4 @@
-// Log lines that nobody takes are dropped and counted; they hold up nothing and end nothing.
+// Tests that log lines which cannot be written are dropped and counted, without blocking or crashing the process.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -9,7 +9,7 @@ import { LogWriter } from '../../ts/cli/log-writer.js';
 
 const LOGGING = new URL('../../ts/cli/logging.js', import.meta.url).href;
 
-test('what cannot be written is counted, and said where it is missing', () => {
+test('dropped lines are counted, and a notice marks the gap in the output', () => {
   const written: string[] = [];
   const waiting: ((error?: Error) => void)[] = [];
   const writer = new LogWriter(
@@ -23,7 +23,7 @@ test('what cannot be written is counted, and said where it is missing', () => {
   writer.write('first\n');
   for (let i = 0; i < 1030; i++) writer.write(line);
   assert.equal(writer.dropped, 6);
-  waiting.shift()?.(); // it is read again
+  waiting.shift()?.(); // The first write completes, as if the reader had resumed.
   assert.equal(written[1], `${line.repeat(1024)}6 lost\n`);
   waiting.shift()?.(new Error('ENOSPC'));
   assert.equal(writer.dropped, 6 + 1024);
@@ -33,7 +33,7 @@ test('what cannot be written is counted, and said where it is missing', () => {
   assert.equal(written.length, 3);
 });
 
-/** A process that logs more than a pipe holds. Says on standard output how many lines were dropped. */
+/** A script that logs more than a pipe can buffer, and prints the number of dropped lines on standard output. */
 const TALKER = `
   const { openLogger } = await import(${JSON.stringify(LOGGING)});
   const logger = openLogger('info', 'json', {}, Infinity);
@@ -59,9 +59,9 @@ async function talk(stderr: 'pipe' | number): Promise<number> {
   return Number(said);
 }
 
-test('a pipe that nobody reads', async () => assert.ok((await talk('pipe')) > 1_000));
+test('when standard error is a pipe that is not read, lines are dropped and the process exits normally', async () => assert.ok((await talk('pipe')) > 1_000));
 
-test('a file on a full disk', { skip: process.platform !== 'linux' && 'needs Linux' }, async () => {
+test('when standard error is on a full disk, lines are dropped and the process exits normally', { skip: process.platform !== 'linux' && 'needs Linux' }, async () => {
   const full = openSync('/dev/full', 'w');
   assert.ok((await talk(full)) > 10_000);
   closeSync(full);

@@ -1,4 +1,4 @@
-// A server alone grows to three while it is written to, loses one for good, and gets another in its place: as operators do it.
+// Tests membership changes as an operator performs them: growing a cluster, replacing a lost node and removing a node.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ import { Server } from '../support/server-process.js';
 
 const votersOf = (nodes: readonly NodeInfo[]): number[] => nodes.filter((n) => n.role === 'voter').map((n) => n.id);
 
-test('a server alone grows to three under writes, and a lost machine is replaced', { timeout: 180_000 }, () =>
+test('a single node grows to three and a lost node is replaced, without losing a write', { timeout: 180_000 }, () =>
   withFolder(async (folder) => {
     const ports = await Promise.all(Array.from({ length: 8 }, () => freePort()));
     const port = (i: number): number => ports[i] ?? 0;
@@ -20,7 +20,7 @@ test('a server alone grows to three under writes, and a lost machine is replaced
     const start = (i: number): Promise<Server> =>
       Server.start(join(folder, `${i}`), port(i), port(4 + i), ...(i === 0 ? [] : ['--join', first]));
     const one = await start(0);
-    const client = await Client.connect(first, { timeoutMs: 30_000 }); // it learns the others
+    const client = await Client.connect(first, { timeoutMs: 30_000 }); // The client discovers the other nodes later.
     let written = 0;
     let isWriting = true;
     const writer = (async () => {
@@ -41,14 +41,14 @@ test('a server alone grows to three under writes, and a lost machine is replaced
     assert.equal(replaced.code, 0, replaced.stderr);
     assert.deepEqual(votersOf(JSON.parse(replaced.stdout) as NodeInfo[]), [1, 2, 4]);
 
-    // Their next command lines may say less than the first ones, or name the members of now.
+    // A node that has joined can restart without --join, or with the current members in --peers.
     await two.stop();
     await Server.start(join(folder, '1'), port(1), port(5));
     await four.stop();
     const peers = [0, 1, 3].map((i) => `${i + 1}=127.0.0.1:${port(4 + i)}`).join(',');
     await Server.start(join(folder, '3'), port(3), port(7), '--id', '4', '--peers', peers);
 
-    // The one with which all began can go, too.
+    // The node that bootstrapped the cluster can be removed too.
     const answer = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1`, { method: 'POST' });
     assert.equal(answer.status, 200);
     assert.deepEqual(votersOf((await answer.json()) as NodeInfo[]), [2, 4]);

@@ -4,7 +4,7 @@ import { SILENT } from '../../ts/base/logger.js';
 import { waitForName } from '../../ts/cli/serve/own-name.js';
 import { assertMentions } from '../support/messages.js';
 
-test('a host name that is not known yet is waited for, until the replica is to stop', async () => {
+test('startup waits for an unresolvable host name until the node is asked to stop', async () => {
   const never = new Promise(() => undefined);
   assert.equal(await waitForName('127.0.0.1', SILENT, never), true);
   assert.equal(await waitForName('localhost', SILENT, never), true);

@@ -1,4 +1,4 @@
-// Whether `eraft serve` polls by default follows from the machine.
+// Tests that the default for busy polling in `eraft serve` depends on the available CPUs.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -10,14 +10,14 @@ import { assertMentions } from '../support/messages.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 
-test('a process that has one processor has none to spare', () => {
+test('a process that is restricted to one CPU reports no spare CPUs', () => {
   const [, first = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
   const script = `console.log((await import('${NATIVE}')).loadScheduler().hasProcessorsToSpare())`;
   const said = execFileSync('taskset', ['-c', first, process.execPath, '--input-type=module', '-e', script]);
   assert.equal(said.toString(), 'false\n');
 });
 
-test('serve polls where processors are to spare, unless it is told otherwise', () =>
+test('serve enables busy polling if there are spare CPUs, unless --poll-micros is 0', () =>
   withFolder(async (dir) => {
     const serve = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json', '--until-input-ends'];
     const pollMicrosOf = async (...flags: string[]): Promise<number> =>
@@ -26,7 +26,7 @@ test('serve polls where processors are to spare, unless it is told otherwise', (
     assert.equal(await pollMicrosOf('--poll-micros', '0'), 0);
   }));
 
-test('--print-config refuses a time that serve would refuse', async () => {
+test('--print-config rejects a --poll-micros value that is out of range', async () => {
   const { code, stderr } = await eraft(['serve', '--poll-micros', '10001', '--print-config']);
   assert.equal(code, 2);
   assertMentions(stderr, 'pollMicros', 10_001, 0, 10_000);

@@ -1,4 +1,4 @@
-// The majority is lost for good, and one data folder is left: as operators go on from there.
+// Tests unsafe recovery with `eraft recover`, after a quorum is lost permanently and one data directory remains.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -34,7 +34,7 @@ async function surveyed(dir: string): Promise<Found> {
   return JSON.parse(ran.stdout) as Found;
 }
 
-test('two of three are lost under writes: the third one begins anew, and others join it', { timeout: 180_000 }, () =>
+test('after two of three nodes are lost under load, the third recovers as a new cluster that other nodes can join', { timeout: 180_000 }, () =>
   withFolder(async (folder) => {
     const ids = [1, 2, 3];
     const ports = new Map(
@@ -54,7 +54,8 @@ test('two of three are lost under writes: the third one begins anew, and others 
     let revision = 0;
     for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`));
     const survivor = await Client.connect(endpoints[0] ?? '');
-    await survivor.get('key-0', { consistency: 'stale', minRevision: revision }); // it has them all
+    // Wait until node 1 has applied all 200 writes.
+    await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
     await survivor.close();
     let next = 200;
     const writer = (async () => {
@@ -77,12 +78,12 @@ test('two of three are lost under writes: the third one begins anew, and others 
     assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
     assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
     assert.match(unconfirmed.stderr, /--yes/);
-    assert.deepEqual(await surveyed(dir(1)), before, 'nothing has changed');
+    assert.deepEqual(await surveyed(dir(1)), before, 'an unconfirmed recovery must change nothing');
     const recovered = await eraft(['recover', '--data-dir', dir(1), '--yes']);
     assert.equal(recovered.code, EXIT.ok, recovered.stderr);
     assert.match(recovered.stdout, /before-recovery/);
 
-    const first = await member(1); // as before
+    const first = await member(1); // Started with the same flags as before the recovery.
     const another = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
     assert.notEqual(another.clusterId, before.cluster);
     const later = another.as('utf8', 'utf8');
@@ -101,13 +102,13 @@ test('two of three are lost under writes: the third one begins anew, and others 
       const nodes = await another.cluster.nodes();
       assert.ok(
         nodes.every(({ id }) => id === 1 || id > 3),
-        'no id comes again',
+        'node ids must not be reused',
       );
       if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
     }
     await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
-    // Nor is it used where it would do harm.
+    // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
     await another.cluster.remove(5);
     await last.says(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
     await Promise.all([last.stop(), first.stop()]);
@@ -126,7 +127,7 @@ test('two of three are lost under writes: the third one begins anew, and others 
   }),
 );
 
-/** A folder with some writes, as of a store alone. */
+/** Creates a standalone store with 100 keys in `dir`. */
 async function filled(dir: string): Promise<void> {
   const store = await Store.open({ dir });
   for (let i = 0; i < 100; i++) await store.put(`key-${i}`, 'x'.repeat(10_000));
@@ -141,7 +142,7 @@ async function keysIn(dir: string): Promise<number> {
   return found;
 }
 
-test('interrupted anywhere, it is repeated, and the old folder or the new one is whole', { timeout: 180_000 }, () =>
+test('a recovery that is killed at any step can be repeated, and both the old and the new data are complete', { timeout: 180_000 }, () =>
   withFolder(async (folder) => {
     const origin = join(folder, 'origin');
     await filled(origin);
@@ -163,7 +164,7 @@ test('interrupted anywhere, it is repeated, and the old folder or the new one is
       const again = await eraft(['recover', '--data-dir', dir, '--yes']);
       assert.equal(again.code, EXIT.ok, `${appearance}: ${again.stderr}`);
       assert.equal(await keysIn(dir), 100, appearance);
-      assert.equal(await keysIn(join(dir, 'before-recovery')), 100, 'the old one is kept');
+      assert.equal(await keysIn(join(dir, 'before-recovery')), 100, 'the old data must be kept');
       assert.deepEqual(
         readdirSync(dir).filter((name) => name.startsWith('recover')),
         [],
@@ -172,7 +173,7 @@ test('interrupted anywhere, it is repeated, and the old folder or the new one is
   }),
 );
 
-test('what holds nothing is refused, and so is a second recovery over the old data of the first', () =>
+test("recovery is rejected for a directory without data, and while an earlier recovery's old data is still there", () =>
   withFolder(async (folder) => {
     const empty = join(folder, 'empty');
     mkdirSync(empty);
@@ -196,7 +197,7 @@ test('what holds nothing is refused, and so is a second recovery over the old da
     assert.ok(await Store.recover({ dir, confirm: () => true }));
   }));
 
-test('a damaged log is used only by force', () =>
+test('a corrupt log is recovered only with --force', () =>
   withFolder(async (dir) => {
     await filled(dir);
     const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
@@ -208,8 +209,9 @@ test('a damaged log is used only by force', () =>
     assertMentions(refused.stderr, 'ERAFT_DATA_DAMAGED', '--force');
     const forced = await eraft(['recover', '--data-dir', dir, '--yes', '--force']);
     assert.equal(forced.code, EXIT.ok, forced.stderr);
-    // The problem is the last row of the summary. After its colon comes the storage engine's account of the damage.
+    // The problem is the last row of the summary. The text after its colon is the storage engine's description of the
+    // corruption.
     const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
     assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
-    assert.equal(await keysIn(dir), 100, 'the store holds them');
+    assert.equal(await keysIn(dir), 100, 'the store must still have all keys');
   }));

@@ -1,4 +1,4 @@
-// A cluster with four shards: a backup of it, a store made of that, and a new cluster out of one node that is left.
+// Tests backup, restore and unsafe recovery of a cluster with four shards.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,7 +24,7 @@ async function keysOf(store: Pick<Store, 'scan'>): Promise<string> {
   return keys;
 }
 
-/** Nodes with four shards and a value under each key, until `body` has ended. */
+/** Runs `body` against a cluster of `nodes` nodes that has four shards and a value for each of `KEYS`. */
 async function withShards(dir: string, nodes: number, body: (endpoints: string) => Promise<void>): Promise<void> {
   const supervisor = new Supervisor(dir, '--nodes', String(nodes), '--shards', '4');
   try {
@@ -38,7 +38,7 @@ async function withShards(dir: string, nodes: number, body: (endpoints: string) 
   }
 }
 
-/** The first node of a cluster, started as the supervisor has done it, and a client of it. */
+/** Starts only node 1 of a stopped cluster, with the ports that the supervisor chose, and connects a client to it. */
 async function alone(dir: string): Promise<[Server, Client]> {
   const ports = JSON.parse(readFileSync(join(dir, 'ports.json'), 'utf8')) as Record<'client' | 'peer', number[]>;
   const [client = 0] = ports.client;
@@ -48,7 +48,7 @@ async function alone(dir: string): Promise<[Server, Client]> {
   return [server, await Client.connect(`127.0.0.1:${client}`)];
 }
 
-test('three nodes with four shards: backed up, restored, and recovered from one', { timeout: 180_000 }, () =>
+test('a cluster with four shards keeps all keys through backup and restore, and through recovery from one node', { timeout: 180_000 }, () =>
   withFolder(async (folder) => {
     const [dir, file, cut] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(folder, name)) as [
       string,
@@ -87,7 +87,7 @@ test('three nodes with four shards: backed up, restored, and recovered from one'
     assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
     const [server, client] = await alone(dir);
     assert.equal(await keysOf(client), KEYS.join(''));
-    const { shards } = await client.cluster.split('k'); // the new store can be split in its turn
+    const { shards } = await client.cluster.split('k'); // The recovered store has one shard, and can be split again.
     assert.equal(shards.length, 2);
     assert.equal(await keysOf(client), KEYS.join(''));
     await client.close();
@@ -95,7 +95,7 @@ test('three nodes with four shards: backed up, restored, and recovered from one'
   }),
 );
 
-test('shards of which a folder has no replica are named, and lost only by force', { timeout: 180_000 }, () =>
+test('recovery names the shards that the node has no replica of, and drops them only with --force', { timeout: 180_000 }, () =>
   withFolder(async (dir) => {
     let lacks = '';
     await withShards(dir, 4, async (endpoints) => {
@@ -104,7 +104,8 @@ test('shards of which a folder has no replica are named, and lost only by force'
         const { shards } = await client.cluster.shards();
         const lacking = shards.filter(({ nodes }) => !nodes.includes(1));
         const { replicas } = await client.status();
-        const held = replicas.find(({ id }) => id === 1)?.shardsHeld; // it hears of it a moment later that it has one less
+        // Node 1 learns of the removal of its replica slightly later.
+        const held = replicas.find(({ id }) => id === 1)?.shardsHeld;
         const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
         const isSettled = areSettled && held === 4 - lacking.length;
         if (isSettled && lacking.length === 1) lacks = Buffer.from(lacking[0]?.start ?? '').toString();
@@ -132,7 +133,7 @@ test('shards of which a folder has no replica are named, and lost only by force'
   }),
 );
 
-/** Is this key in the shard that begins there? */
+/** Returns true if `key` belongs to the shard that starts at `start`. */
 function isIn(start: string, key: string): boolean {
   const starts = ['', '9', 'i', 'r'];
   return starts.findLast((each) => each <= key) === start;

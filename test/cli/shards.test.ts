@@ -1,4 +1,4 @@
-// Shards from the command line, on the nodes that `eraft cluster` starts.
+// Tests the shard commands against a cluster that `eraft cluster` starts.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -20,7 +20,7 @@ interface Told {
   readonly shards: readonly ShardStatus[];
 }
 
-test('keys are split evenly for digits and small letters', () => {
+test('split points are spread evenly over digits and lower-case letters', () => {
   assert.deepEqual(splitPoints(1), []);
   assert.deepEqual(splitPoints(4), ['9', 'i', 'r']);
   assert.equal(splitPoints(36).join(''), '123456789abcdefghijklmnopqrstuvwxyz');
@@ -28,7 +28,7 @@ test('keys are split evenly for digits and small letters', () => {
   assert.deepEqual([...new Set(many)].sort(), many);
 });
 
-test('keys are shown as people can read them', () => {
+test('a key is shown as text, quoted, in hex or truncated, depending on its content', () => {
   assertGolden('start of the first shard', readableKey(''));
   const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(readableKey);
   const long = `${'k'.repeat(31)}…`;
@@ -55,7 +55,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     rmSync(folder, { recursive: true, force: true });
   });
 
-  test('status shows who has how many, and which keys', async () => {
+  test('status shows the shard count, and the start key and nodes of each shard', async () => {
     const { replicas, shards = [], shardCount } = await json<ClusterStatus>('status');
     assert.deepEqual(
       shards.map(({ start }) => start),
@@ -71,7 +71,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.match(nodes, /^\d, \d, \d/);
   });
 
-  test('a shard is split, moved and released', async () => {
+  test('a shard can be split, moved and released, and a move to a single node needs --force', async () => {
     const split = await json<Told>('shard', 'split', 'm');
     const shard = split.shards.find(({ start }) => start === 'm');
     assert.ok(shard !== undefined);
@@ -105,7 +105,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.equal(before.number, split.number);
   });
 
-  test('what cannot be done is said, and changes nothing', async () => {
+  test('moving a shard to an unknown node, or releasing an unknown shard, fails with exit code 1', async () => {
     const nowhere = await run('shard', 'move', '2', '9', '--force');
     assert.equal(nowhere.code, 1);
     assertMentions(nowhere.stderr, 9);
@@ -113,7 +113,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.equal((await run('shard', 'release', '99')).code, 1);
   });
 
-  test('replicas: each shard goes to more nodes', async () => {
+  test('the replica count can be raised and lowered', async () => {
     const set = await run('cluster', 'set', 'replicas', '5');
     assert.equal(set.code, 0, set.stderr);
     assertMentions(firstLine(set.stdout), 5);
@@ -122,7 +122,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.equal(back.code, 0, back.stderr);
   });
 
-  test('a node is removed when its shards live elsewhere', async () => {
+  test('after a node is removed, no shard has a replica on it', async () => {
     const removed = await run('node', 'remove', '5');
     assert.equal(removed.code, 0, removed.stderr);
     const { shards } = await json<Told>('shard', 'list');

@@ -1,4 +1,4 @@
-// A store of real processes splits by itself, and the command line says why.
+// Tests automatic splitting in a cluster of real processes, and how the CLI reports the cause of a split.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -12,7 +12,7 @@ import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-test('a store outgrows its limit under a writer that notices nothing', { timeout: 120_000 }, async (t) => {
+test('a shard that exceeds the size limit splits without failing concurrent writes', { timeout: 120_000 }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
   const supervisor = new Supervisor(folder);
   t.after(async () => {
@@ -26,7 +26,7 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
     fetch(`http://${endpoints[0]}/v1/cluster/shards?op=limits&${query}`, { method: 'POST' });
   await using client = await Client.connect(endpoints, { timeoutMs: 60_000 });
 
-  assert.equal((await run('cluster', 'set', 'split-size', '8')).code, 2, 'a forgotten unit');
+  assert.equal((await run('cluster', 'set', 'split-size', '8')).code, 2, 'a size that lacks its unit must be rejected');
   assert.equal((await post('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
   assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
@@ -45,5 +45,5 @@ test('a store outgrows its limit under a writer that notices nothing', { timeout
   await supervisor.said(/shards\.limits.*1048576/);
   const { stdout } = await run('status');
   assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');
-  assertGolden('split by hand', maskNumbers(cellsOf(stdout, /^\d+ +zürich /).at(-1) ?? ''));
+  assertGolden('manual split', maskNumbers(cellsOf(stdout, /^\d+ +zürich /).at(-1) ?? ''));
 });

@@ -1,3 +1,4 @@
+// Tests the output of `eraft status`.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -19,7 +20,7 @@ function peer(id: number, more: Partial<PeerStatus> = {}): PeerStatus {
   return { id, address: `h${id}:1`, connected: true, uid: '0', ...more };
 }
 
-test('the table marks the leader and who cannot be reached, and says below what needs an operator', () => {
+test('the table marks the leader and unreachable nodes, and lists warnings below', () => {
   const status: ClusterStatus = {
     clusterId: 'c',
     leader: 1,
@@ -46,7 +47,7 @@ test('the table marks the leader and who cannot be reached, and says below what 
   assertGolden('table with remarks', statusTable(status));
 });
 
-test('who still has the data is shown, although most others were emptied', () => {
+test('the node that still has the data is shown, even if most other nodes were wiped', () => {
   const away = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
   const emptied = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
@@ -58,7 +59,7 @@ test('who still has the data is shown, although most others were emptied', () =>
   assert.deepEqual(bestOf([whole, other]), other);
 });
 
-test('the status of a cluster that has not formed says whom it waits for', { timeout: 60_000 }, () =>
+test('status shows an uninitialized node while the cluster has not formed', { timeout: 60_000 }, () =>
   withFolder(async (dir) => {
     const server = await Server.listen();
     const [own, other] = [await freePort(), await freePort()];
@@ -77,7 +78,7 @@ test('the status of a cluster that has not formed says whom it waits for', { tim
   }),
 );
 
-test('a port that accepts connections and closes them is an error like any other', async () => {
+test('an endpoint that closes every connection causes ERAFT_UNAVAILABLE', async () => {
   const closing = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
   await once(closing, 'listening');
   const { port } = closing.address() as AddressInfo;

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { cleanEnvironment, MAIN } from '../support/cli.js';
 
-/** A supervisor with its output, told line by line. */
+/** Runs `eraft cluster` as a child process and collects its output. */
 export class Supervisor {
   readonly child: ChildProcess;
   /** Standard output and standard error, interleaved. */
@@ -46,17 +46,20 @@ export class Supervisor {
     for (const { pattern, from, done } of this.#waiting) if (pattern.test(this.output.slice(from))) done();
   }
 
-  /** Resolves when the output after `from` matches; rejects with all of it when the supervisor ends first. */
+  /**
+   * Resolves when the output from `offset` onwards matches `pattern`. Rejects with the whole output if the supervisor
+   * exits first.
+   */
   async said(pattern: RegExp, from = 0): Promise<void> {
     if (pattern.test(this.output.slice(from))) return;
     const found = new Promise<'found'>((resolve) =>
       this.#waiting.push({ pattern, from, done: () => resolve('found') }),
     );
     if ((await Promise.race([found, this.#ended])) !== 'found')
-      assert.fail(`ended without ${pattern}:\n${this.output}`);
+      assert.fail(`the supervisor exited before printing ${pattern}:\n${this.output}`);
   }
 
-  /** Resolves when the cluster has a leader and all its shards: the supervisor then prints commands to try. */
+  /** Resolves when the cluster has a leader and all its shards, which is when the supervisor prints commands to try. */
   ready(): Promise<void> {
     return this.said(/npx eraft status/);
   }
@@ -66,12 +69,13 @@ export class Supervisor {
     return ports.client.map((port) => `127.0.0.1:${port}`).join(',');
   }
 
-  /** Process ids of the replicas, by id, from their log lines. */
+  /** Returns the process id of node `id`, from its most recent `serving` log line. */
   pid(id: number): number {
     const found = [...this.output.matchAll(new RegExp(`^node ${id} \\| .*event=serving.* pid=(\\d+)`, 'gm'))].at(-1);
     return Number(found?.[1]);
   }
 
+  /** Sends `signals` to the supervisor, waits for it to exit, and returns its exit code. */
   async end(...signals: readonly NodeJS.Signals[]): Promise<number | null> {
     for (const signal of signals) this.child.kill(signal);
     await this.#ended;

@@ -1,4 +1,4 @@
-// The binary without a cluster: help, usage errors, exit codes, what it says.
+// Tests the CLI without a cluster: help, usage errors, exit codes and error output.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -35,7 +35,7 @@ test('--version prints the version of the package', async () => {
   assert.deepEqual([ran.code, ran.stdout], [0, `${version}\n`]);
 });
 
-test('--help is everywhere', async () => {
+test('--help works at the top level and for every command', async () => {
   const top = await eraft(['--help']);
   assert.equal(top.code, 0);
   for (const command of COMMANDS) assert.match(top.stdout, new RegExp(`^  ${command} `, 'm'));
@@ -46,7 +46,7 @@ test('--help is everywhere', async () => {
   }
 });
 
-test('wrong usage exits with 2, says why, and touches nothing', async () => {
+test('invalid usage exits with 2, explains the error and prints nothing on standard output', async () => {
   const wrong = [
     [],
     ['gte', 'a'],
@@ -90,7 +90,7 @@ test('wrong usage exits with 2, says why, and touches nothing', async () => {
   }
 });
 
-test('nobody listening: exit 1, the write did not happen', async () => {
+test('a write with no reachable node exits with 1 and is reported as not applied', async () => {
   const ran = await eraft(['put', 'a', 'b', '--endpoints', '127.0.0.1:1', '--timeout', '300']);
   assert.equal(ran.code, EXIT.failure, ran.stderr);
   assert.match(ran.stderr, /^eraft: /);
@@ -98,14 +98,14 @@ test('nobody listening: exit 1, the write did not happen', async () => {
   assertGolden('outcome of a write that reached no node', lastLine(ran.stderr));
 });
 
-test('--print-config needs no addon and starts nothing', async () => {
+test('--print-config prints the settings without starting a node', async () => {
   const ran = await eraft(['serve', '--print-config', '--cache-bytes', '1GiB'], { env: { ERAFT_ID: '4' } });
   assert.equal(ran.code, 0, ran.stderr);
   assert.match(ran.stdout, /^cacheBytes +1GiB +flag --cache-bytes$/m);
   assert.match(ran.stdout, /^id +4 +environment ERAFT_ID$/m);
 });
 
-test('every error ends with an exit code, what to do and what was touched', () => {
+test('every error code is rendered with advice, an outcome and an exit code', () => {
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
     const error = new EraftError(code, 'something happened', { outcome: 'unknown' });
     const [what, advice = '', outcome = ''] = renderError(error).split('\n');
@@ -122,7 +122,7 @@ test('every error ends with an exit code, what to do and what was touched', () =
   assert.equal(exitCodeOf(new TypeError('a defect')), EXIT.failure);
 });
 
-test('completion scripts name every command, and flags of two names by both', async () => {
+test('completion scripts list every command, and both names of an aliased flag', async () => {
   const scripts = await Promise.all(['bash', 'zsh', 'fish'].map((shell) => eraft(['completion', shell])));
   for (const ran of scripts) {
     assert.equal(ran.code, 0);

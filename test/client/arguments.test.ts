@@ -1,4 +1,5 @@
-// Wrong arguments reject; nothing throws, and nothing is sent.
+// Tests argument validation. An invalid argument rejects the promise: the call never throws synchronously and sends no
+// request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { bench } from './fake-link.js';
@@ -71,14 +72,14 @@ for (const [method, args, expected] of WRONG) {
   test(`${method}(${describe(args)}) rejects with ${expected}`, async () => {
     const { kv, link, clock } = bench();
     const promise = (kv as unknown as Loose)[method]?.call(kv, ...args);
-    assert.ok(promise instanceof Promise, 'it returns a promise, whatever it is given');
+    assert.ok(promise instanceof Promise, 'the call must return a promise for any argument');
     await assert.rejects(promise, (error: Error & { code?: string }) => (error.code ?? error.name) === expected);
     await clock.settle();
     assert.equal(link.sent.length, 0);
   });
 }
 
-test('a scan with wrong options rejects when it begins', async () => {
+test('a scan with invalid options rejects when iteration starts', async () => {
   const { kv } = bench();
   for (const o of [5, { limit: -1 }, { pageBytes: 0 }, { gt: 1 }, { reverse: 'yes' }, { consistency: 1 }]) {
     const scan = kv.scan(o as never);
@@ -91,12 +92,12 @@ test('a scan with wrong options rejects when it begins', async () => {
   }
 });
 
-test('an encoding that does not exist is a TypeError', () => {
+test('as() with an unknown encoding throws a TypeError', () => {
   const { kv } = bench();
   assert.throws(() => kv.as('latin1' as never, 'utf8'), TypeError);
 });
 
-test('a wrong call leaves nothing behind in the batch of its turn', async () => {
+test('an invalid call adds no commands to the current batch', async () => {
   const { kv, clock, model } = bench();
   const bad = kv.transact([
     { put: 'a', value: '1' },

@@ -1,4 +1,4 @@
-// The client over real sockets: finding a replica, following the leader, surviving those that misbehave.
+// Tests the client over real sockets: the handshake, connection errors, and nodes that violate the protocol.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { getEventListeners, once } from 'node:events';
@@ -16,7 +16,7 @@ import { connect, open, replica } from './over-sockets.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-test('it says hello and works', async () => {
+test('a new client sends a hello and can then write, read and scan', async () => {
   const server = await replica();
   const client = await connect(server.address, { name: 'test 1.0', cluster: CLUSTER });
   assert.equal(client.state, 'connected');
@@ -33,14 +33,14 @@ test('it says hello and works', async () => {
   assert.equal((await client.status()).leader, 1);
 });
 
-test('a value of the largest size goes both ways', async () => {
+test('a value of the maximum size can be written and read back', async () => {
   const client = await connect((await replica()).address);
   const value = new Uint8Array(1024 * 1024).map((_, i) => i * 7);
   await client.put('big', value);
   assert.deepEqual(await client.get('big'), value);
 });
 
-test('garbage after the welcome: the connection is left, and the calls go on', async () => {
+test('after a malformed response the client reconnects and the pending call completes', async () => {
   const garbage = [
     Buffer.alloc(3),
     Buffer.alloc(40, 0xff),
@@ -61,7 +61,7 @@ test('garbage after the welcome: the connection is left, and the calls go on', a
   assert.ok(server.hellos.length >= 4);
 });
 
-test('a frame that is too large closes the connection before it is read', async () => {
+test('an oversized frame closes the connection before it is read', async () => {
   const server = await replica();
   const client = await connect(server.address, { timeoutMs: 20_000 });
   let first = true;
@@ -75,7 +75,7 @@ test('a frame that is too large closes the connection before it is read', async 
   assert.equal(server.hellos.length, 2);
 });
 
-test('a version that it does not speak', async () => {
+test('connecting to a node with an unsupported protocol version fails with ERAFT_VERSION', async () => {
   const server = await replica();
   server.greeting = (id) => encodeWelcome({ ...welcomeOf(id), version: 7 });
   await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION' });
@@ -83,12 +83,12 @@ test('a version that it does not speak', async () => {
   await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION', message: 'versions 2 to 3' });
 });
 
-test('a replica of another cluster', async () => {
+test('connecting to a node of another cluster fails with ERAFT_WRONG_CLUSTER', async () => {
   const server = await replica();
   await assert.rejects(connect(server.address, { cluster: 'f'.repeat(32) }), { code: 'ERAFT_WRONG_CLUSTER' });
 });
 
-test('once it knows its cluster, no other will do', async () => {
+test('a client that reconnects to a different cluster closes with ERAFT_WRONG_CLUSTER', async () => {
   const server = await replica();
   const client = await connect(server.address);
   await client.put('k', '1');
@@ -107,7 +107,7 @@ test('once it knows its cluster, no other will do', async () => {
   await (await connect(server.address)).put('k', '4');
 });
 
-test('a write that was under way when its cluster was made anew is in doubt', async () => {
+test('a write in flight when the cluster is replaced has an unknown outcome', async () => {
   const server = await replica();
   const client = await connect(server.address);
   await client.put('k', '1');
@@ -120,7 +120,7 @@ test('a write that was under way when its cluster was made anew is in doubt', as
   await assert.rejects(client.put('k', '2'), { code: 'ERAFT_OUTCOME_UNKNOWN', outcome: 'unknown' });
 });
 
-test('while one endpoint is of another cluster and the others are away, calls wait, and tell of both', async () => {
+test('with one endpoint in another cluster and the rest down, a call times out and the error names that cluster', async () => {
   const [first, other] = [await replica(1), await replica(2)];
   const client = await connect([first.address, other.address]);
   for (const server of [first, other]) server.greeting = (id) => encodeWelcome(welcomeOf(id, 'e'.repeat(32)));
@@ -133,7 +133,7 @@ test('while one endpoint is of another cluster and the others are away, calls wa
   });
 });
 
-test('nobody there: it says whom it asked and why that failed', async () => {
+test('if no node is listening, the error names the address and the cause', async () => {
   const dead = await FakeReplica.listen(1);
   const { address } = dead;
   await dead.close();
@@ -144,7 +144,7 @@ test('nobody there: it says whom it asked and why that failed', async () => {
   });
 });
 
-test('a port that takes connections and never says anything', async () => {
+test('an endpoint that accepts connections but never responds times out, and the next one is tried', async () => {
   const mute = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1');
   await once(mute, 'listening');
   open.push({ close: () => new Promise((resolve) => mute.close(resolve)) });
@@ -155,18 +155,18 @@ test('a port that takes connections and never says anything', async () => {
   await client.put('k', 'v');
 });
 
-test('a replica that falls silent is left', async () => {
+test('the client switches to another node when its node stops responding', async () => {
   const model = new Model();
   const [one, two] = [await replica(1, model), await replica(2, model)];
   const client = await connect([one.address, two.address], { silenceMs: 50, timeoutMs: 20_000 });
   const silent = one.sockets.size > 0 ? one : two;
   silent.intercept = () => true;
-  for (const socket of silent.sockets) socket.pause(); // no pong either
+  for (const socket of silent.sockets) socket.pause(); // The node does not respond to pings either.
   await client.put('k', 'v');
   assert.equal(model.applied.length, 1);
 });
 
-test('endpoints and options that are none', async () => {
+test('connect() rejects invalid endpoints and options', async () => {
   for (const bad of ['', 'host', 'host:0', 'host:70000', 'http://host:1', '::1:2460', 'a:1,,b:2']) {
     await assert.rejects(connect(bad), { code: 'ERAFT_CONFIG' }, bad);
   }
@@ -177,7 +177,7 @@ test('endpoints and options that are none', async () => {
   await assert.rejects(connect('a:1', { cluster: 5 } as never), TypeError);
 });
 
-test('a process with an idle client ends; one with a pending call waits for it; no native code is loaded', async () => {
+test('a client keeps the process alive only while a call is pending, and loads no native code', async () => {
   const server = await replica();
   const script = `
     import { Client } from ${JSON.stringify(new URL('../../ts/client.js', import.meta.url).href)};
@@ -198,7 +198,7 @@ test('a process with an idle client ends; one with a pending call waits for it; 
   assert.equal(out, 'native 0\nrevision 2\n');
 });
 
-test('calls share one listener on their signal, and leave none', async () => {
+test('calls with the same signal share one abort listener, which is removed when they settle', async () => {
   const client = await connect((await replica()).address);
   const { signal } = new AbortController();
   const calls = Array.from({ length: 50 }, (_, i) => client.put(`k${i}`, 'v', { signal }));
@@ -213,12 +213,12 @@ test('calls share one listener on their signal, and leave none', async () => {
   }
 });
 
-test('a server that forbids the connection is given up at once, with its reason', async () => {
+test('an HTTP 403 response fails connect() immediately with the reason from the server', async () => {
   const reason = 'this server refuses the host name db.internal';
   const server = createServer((socket) => {
     socket.on('error', () => undefined);
     socket.write(`HTTP/1.1 403 Forbidden\r\nContent-Length: ${reason.length}\r\n\r\n`);
-    socket.once('data', () => socket.end(reason)); // a part later
+    socket.once('data', () => socket.end(reason)); // The body arrives after the headers.
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -228,7 +228,7 @@ test('a server that forbids the connection is given up at once, with its reason'
   await assert.rejects(Client.connect(address, { timeoutMs: 1_000_000 }), error);
 });
 
-test('when no replica is reached, the error says why of each', async () => {
+test('if no endpoint is reachable, the error gives the cause for each one', async () => {
   const ports = ['127.0.0.1:1', '127.0.0.1:2'];
   await assert.rejects(Client.connect(ports, { timeoutMs: 500 }), ({ code, message }: EraftError) => {
     assert.equal(code, 'ERAFT_UNAVAILABLE');

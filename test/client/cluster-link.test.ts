@@ -1,4 +1,4 @@
-// Which replica a client is connected to, in virtual time and without sockets.
+// Tests which node a client connects to. Runs in virtual time, without sockets.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,7 +12,7 @@ import { welcomeOf } from './fake-replica.js';
 const NOTHING = (): void => undefined;
 const NO_EVENTS = { up: NOTHING, down: NOTHING, lost: NOTHING, frame: NOTHING, ended: NOTHING };
 
-test('the clients of a former leader go to the next one little by little, and are served where they are meanwhile', async () => {
+test('after a leader change, clients reconnect gradually and use the old node until then', async () => {
   const clock = new VirtualClock();
   const random = seededRandom(1);
   const dialled: { address: string; at: number }[] = [];
@@ -51,30 +51,30 @@ test('the clients of a former leader go to the next one little by little, and ar
     const tick = Math.floor((at - since) / 10);
     perTick.set(tick, (perTick.get(tick) ?? 0) + 1);
   }
-  assert.ok(Math.max(...perTick.values()) <= 20, `dialled within 10 ms: ${[...perTick.values()].join(', ')}`);
+  assert.ok(Math.max(...perTick.values()) <= 20, `too many connection attempts in one 10 ms interval: ${[...perTick.values()].join(', ')}`);
   for (const link of links) link.close();
 });
 
-test('a replica that has heard of no leader yet takes nothing away from what a client knows of the members', async () => {
+test('a member list from a node without a leader does not remove known endpoints', async () => {
   const clock = new VirtualClock();
   const dialled: string[] = [];
   const dial: Dial = ({ address }, events) => {
     dialled.push(address);
-    clock.after(0, () => events.gone('nobody is there'));
+    clock.after(0, () => events.gone('connection refused'));
     return { send: NOTHING, ping: NOTHING, close: NOTHING, terminate: NOTHING };
   };
   const listener = { connected: NOTHING, disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING };
   const options = { endpoints: ['old:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, hopeless: NOTHING });
   link.learn('new:4,new:5,new:6', true);
-  link.learn('new:4', false); // it was restarted, and is cut off from the others
+  link.learn('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
   link.open(NO_EVENTS);
   await clock.pass(10_000);
   assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));
   link.close();
 });
 
-test('whoever needs what a connection holds stays there, and goes to the leader afterwards', async () => {
+test('a pinned connection stays on its node, and moves to the leader after it is unpinned', async () => {
   const clock = new VirtualClock();
   const closed: string[] = [];
   const dial: Dial = ({ address }, events) => {
@@ -91,7 +91,8 @@ test('whoever needs what a connection holds stays there, and goes to the leader 
   const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, connected: onConnected });
   link.open(NO_EVENTS);
   await clock.pass(10);
-  link.follow({ id: 2, address: 'replica:2' }); // it is dialled already when a scan opens its view
+  // The client is already dialling the leader when a scan pins the connection for its read snapshot.
+  link.follow({ id: 2, address: 'replica:2' });
   const leave = link.stay();
   await clock.pass(2_000);
   assert.deepEqual([connected, closed], [['replica:1'], ['replica:2']]);
@@ -105,13 +106,14 @@ test('whoever needs what a connection holds stays there, and goes to the leader 
     ],
   );
   link.stay();
-  link.follow({ id: 3, address: 'replica:3', removed: true }); // who says so is no member any more, and can do nothing for anybody
+  // A removed node can serve no requests, so the client leaves it despite the pin.
+  link.follow({ id: 3, address: 'replica:3', removed: true });
   await clock.pass(2_000);
   assert.deepEqual(connected, ['replica:1', 'replica:2', 'replica:3']);
   link.close();
 });
 
-test('a replica that was removed is left, also when the only member that it names cannot be reached at first', async () => {
+test('the client leaves a removed node even if the first attempt to reach the only other member fails', async () => {
   const clock = new VirtualClock();
   const away = new Set(['replica:2']);
   const dial: Dial = ({ address }, events) => {

@@ -1,9 +1,12 @@
-// Exactly once, whatever the network does: random faults between the pipeline and a model of the log.
+// Randomized test of exactly-once writes. It injects faults between the client's write pipeline and a model of the log.
 //
-// Copies are lost, answered and the answer lost, kept back and delivered long after, even after the link they were sent on is
-// gone; refused for certain, refused in doubt; sessions are forgotten; calls time out and are aborted. In the end every copy
-// that was not delivered yet is. Then: fulfilled means applied once, with that revision; `not-applied` means never;
-// `unknown` means at most once.
+// Requests and responses are lost. Requests are delayed, even until after their connection has closed, or rejected with
+// the outcome "not applied" or "unknown". Sessions expire, and calls time out or are aborted. At the end, all delayed
+// requests are delivered, and each write is checked:
+//
+// - Fulfilled: it was applied exactly once, at the returned revision.
+// - `not-applied`: it was never applied.
+// - `unknown`: it was applied at most once.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -39,19 +42,19 @@ async function run(seed: number): Promise<void> {
   const late: Buffer[] = [];
   const made: Made[] = [];
   link.fate = (frame) => {
-    if (random() >= trouble) return 'answer';
+    if (random() >= trouble) return 'respond';
     switch (below(6)) {
       case 0:
-        return 'lose answer';
+        return 'drop response';
       case 1:
       case 2:
         late.push(frame);
-        return 'lose';
+        return 'drop request';
       case 3:
         late.push(frame);
-        return new EraftError(pick(DOUBTFUL), 'in doubt');
+        return new EraftError(pick(DOUBTFUL), 'injected error: outcome unknown');
       default:
-        return new EraftError(pick(CERTAIN), 'certainly not');
+        return new EraftError(pick(CERTAIN), 'injected error: not applied');
     }
   };
   for (let step = 0; step < 150; step++) {
@@ -68,13 +71,13 @@ async function run(seed: number): Promise<void> {
     if (forgetful && random() < 0.03) model.sessions.delete(pick([...model.sessions.keys()]) ?? 0);
     await (random() < 0.5 ? clock.endTurn() : clock.pass(below(30)));
   }
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   if (link.isUp) link.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
   link.up();
   const last = watch(kv.put('last', ''));
   await clock.pass(10_000);
   for (const copy of late) model.handle(copy);
-  assert.equal(last.state, 'fulfilled', 'a healed network serves again');
+  assert.equal(last.state, 'fulfilled', 'writes must succeed after the network has healed');
   check(made, model.applied);
   assert.equal(clock.alarms, 0);
 }
@@ -85,9 +88,9 @@ function check(made: readonly Made[], applied: readonly { readonly key: string; 
   for (const { key, call } of made) {
     const revisions = times.get(key) ?? [];
     assert.ok(revisions.length <= 1, `${key} was applied ${revisions.length} times`);
-    if (call.state === 'fulfilled') assert.deepEqual([call.value?.revision], revisions, `${key} was acknowledged`);
+    if (call.state === 'fulfilled') assert.deepEqual([call.value?.revision], revisions, `${key} was acknowledged, so it must be applied at the returned revision`);
     else {
-      assert.equal(call.state, 'rejected', `${key} is pending for ever`);
+      assert.equal(call.state, 'rejected', `the write to ${key} never settled`);
       assert.ok(EraftError.is(call.error), String(call.error));
       if (call.error.outcome === 'not-applied') assert.deepEqual(revisions, [], `${key}: ${call.error.message}`);
       else assert.equal(call.error.outcome, 'unknown');
@@ -96,7 +99,7 @@ function check(made: readonly Made[], applied: readonly { readonly key: string; 
 }
 
 for (const seed of SEEDS) {
-  test(`every write is applied as its caller was told, seed ${seed}`, async () => {
+  test(`under random faults, each write is applied at most once and matches its reported outcome, seed ${seed}`, async () => {
     await run(seed);
   });
 }

@@ -1,4 +1,4 @@
-// A link to the model that does with each frame what the test says.
+// A fake client transport in front of an in-memory model. A test decides what happens to each frame.
 import type { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { Link, LinkEvents, LinkLimits } from '../../ts/client/link.js';
@@ -16,10 +16,18 @@ export const TEST_LIMITS: LinkLimits = {
   inflightBatchesMax: 8,
 };
 
-/** What becomes of a frame. `hold`: nothing yet, the test decides later. */
-export type Fate = 'answer' | 'lose' | 'lose answer' | 'hold' | EraftError;
+/**
+ * The action for a request frame.
+ *
+ * - `respond`: the model handles the request, and the response is delivered.
+ * - `drop request`: the request is lost.
+ * - `drop response`: the model handles the request, but the response is lost.
+ * - `hold`: nothing happens until the test delivers the request itself.
+ * - An error: the request is rejected with that error.
+ */
+export type Fate = 'respond' | 'drop request' | 'drop response' | 'hold' | EraftError;
 
-/** What is at the other end. */
+/** The server side of the transport, which returns a response for each request frame. */
 export interface Answerer {
   handle(frame: Uint8Array): Uint8Array;
 }
@@ -27,14 +35,14 @@ export interface Answerer {
 export class FakeLink<M extends Answerer = Model> implements Link {
   readonly model: M;
   limits: LinkLimits = TEST_LIMITS;
-  /** All that was sent, as it was. */
+  /** Copies of all frames that the client has sent. */
   readonly sent: Buffer[] = [];
   readonly followed: { id: number; address: string }[] = [];
   readonly failures: EraftError[] = [];
   closed = false;
   isUp = false;
   stays = 0;
-  fate: (frame: Buffer, index: number) => Fate = () => 'answer';
+  fate: (frame: Buffer, index: number) => Fate = () => 'respond';
   #events: LinkEvents | undefined;
   #epoch = 0;
 
@@ -43,7 +51,7 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   }
 
   learn(): void {
-    // One link, one replica.
+    // There is only one node, so member lists are ignored.
   }
 
   stay(): () => void {
@@ -72,16 +80,16 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   }
 
   send(frame: Uint8Array): void {
-    if (!this.isUp) throw new Error('sent while the link is down');
+    if (!this.isUp) throw new Error('the client sent a frame while the transport was down');
     const copy = Buffer.from(frame);
     const index = this.sent.push(copy) - 1;
     const fate = this.fate(copy, index);
-    if (fate === 'answer') this.answerSoon(copy);
-    else if (fate === 'lose answer') this.model.handle(copy);
+    if (fate === 'respond') this.answerSoon(copy);
+    else if (fate === 'drop response') this.model.handle(copy);
     else if (typeof fate === 'object') this.refuse(copy, fate);
   }
 
-  /** The frame arrives now and is answered, as a network would, not within `send`. */
+  /** Lets the model handle `frame` now, and delivers the response asynchronously, as a network would. */
   answerSoon(frame: Buffer): void {
     const reply = this.model.handle(frame);
     this.#later(reply);
@@ -91,7 +99,7 @@ export class FakeLink<M extends Answerer = Model> implements Link {
     this.#later(encodeError(error, 1, readFrameHeader(frame).request));
   }
 
-  /** Hands over a frame as if it came from the other side. */
+  /** Delivers `frame` to the client synchronously, as if the server had sent it. */
   deliver(frame: Uint8Array): void {
     this.#events?.frame(frame);
   }
@@ -108,7 +116,7 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   }
 
   lead(): void {
-    // All frames come here.
+    // There is only one node, so shard leaders are ignored.
   }
 
   leaderless(): void {
@@ -133,7 +141,7 @@ export interface Bench<M extends Answerer = Model> {
   readonly kv: LinkedKeyValue;
 }
 
-/** A store over a fake link that is up, in virtual time. */
+/** Creates a client on a connected fake transport, in virtual time. */
 export function bench(options: Partial<LinkedOptions> = {}): Bench {
   return benchOf(new Model(), options);
 }
@@ -146,7 +154,7 @@ export function benchOf<M extends Answerer>(model: M, options: Partial<LinkedOpt
   return { model, link, clock, kv };
 }
 
-/** The outcome of a promise that is watched from now on, so that its rejection is never unhandled. */
+/** Returns an object that reflects the current state of `promise`. Also marks a rejection as handled. */
 export function watch<T>(promise: Promise<T>): Watched<T> {
   const watched: Watched<T> = { state: 'pending', value: undefined, error: undefined };
   promise.then(

@@ -1,4 +1,4 @@
-// A replica on a real socket: the model behind `ws`, with the misbehaviour that a test asks for.
+// A fake node that serves the in-memory model over a real WebSocket. Tests can make it misbehave.
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { type WebSocket, WebSocketServer } from 'ws';
@@ -30,9 +30,9 @@ export class FakeReplica {
   readonly sockets = new Set<WebSocket>();
   readonly hellos: Hello[] = [];
   readonly kinds: number[] = [];
-  /** What answers a hello; the welcome unless a test says otherwise. */
+  /** Builds the response to a hello. The default is a valid welcome. */
   greeting: (id: number) => Uint8Array = (id) => encodeWelcome(welcomeOf(id));
-  /** Takes over a frame: return true to leave the model out of it. */
+  /** Called for each frame other than a hello. If it returns true, the frame is not passed to the model. */
   intercept: (frame: Buffer, socket: WebSocket) => boolean = () => false;
   readonly id: number;
   readonly #server: WebSocketServer;

@@ -7,13 +7,13 @@ import { encodeError } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 
 for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
-  test(`a replica in the same process that answers ${code} is not asked again`, async () => {
+  test(`after an in-process node returns ${code}, later calls fail without another request`, async () => {
     let asked = 0;
     const link = new LocalLink({
       handle: (frame, from) => {
         asked++;
         const { group, request } = readFrameHeader(frame);
-        const error = new EraftError(code, 'it is over', { outcome: 'not-applied' });
+        const error = new EraftError(code, 'the node has stopped', { outcome: 'not-applied' });
         from.reply(encodeError(error, group, request));
       },
     });

@@ -1,4 +1,4 @@
-// What the children of process.test.ts do: a client in a process of its own.
+// The child process of process.test.ts. It runs one scenario with a client.
 import dns from 'node:dns';
 import { mock } from 'node:test';
 import { Client } from '../../ts/client.js';
@@ -6,7 +6,7 @@ import { Client } from '../../ts/client.js';
 const [part = '', address = ''] = process.argv.slice(2);
 
 const parts: Readonly<Record<string, () => Promise<void>>> = {
-  /** The first address of the name refuses; then the client is idle, and the process has to end. */
+  /** The first address of the host name refuses the connection. The idle client must still let the process exit. */
   async dualStack() {
     const addresses = [
       { address: '::1', family: 6 },
@@ -18,7 +18,7 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     await client.put('a', '1');
   },
 
-  /** A listener that throws while the connection is lost: its error is its owner's, the client goes on. */
+  /** An event listener throws when the connection is lost. The error is uncaught, but the client keeps working. */
   async throwing() {
     const client = await Client.connect(address);
     process.on('uncaughtException', (error) => process.stdout.write(`${error.message}\n`));
@@ -30,7 +30,7 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     await client.close();
   },
 
-  /** Timers that a test replaces after eraft was loaded are the test's. */
+  /** Timers are mocked after eraft has been loaded. The client must keep using the real ones. */
   async mocked() {
     const client = await Client.connect(address);
     mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'setImmediate', 'Date'] });

@@ -1,4 +1,5 @@
-// The reader of WebSocket messages: any cut of the stream gives the same messages, and nothing that is none.
+// Tests the WebSocket message reader. The messages must not depend on how the byte stream is split into chunks, and
+// invalid frames must be rejected.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
@@ -10,7 +11,7 @@ type Told = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye'
 
 const BYTES_MAX = 300_000;
 
-/** A frame as a server sends it; `lengthBytes` 2 or 8 for a length that is written longer than it must be. */
+/** Encodes a server frame. A `lengthBytes` of 2 or 8 forces a length field of at least that size. */
 function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 0): Buffer {
   const length = payload.length;
   const form = Math.max(lengthBytes, length < 126 ? 0 : length < 0x1_0000 ? 2 : 8);
@@ -32,11 +33,11 @@ function listener(): { readonly told: Told[]; readonly reader: MessageReader } {
   return { told, reader };
 }
 
-/** As a socket does: into the reader's room, no more than fits. Afterwards the bytes of the room are not ours any more. */
+/** Copies `bytes` into the reader's receive buffer as a socket would, in as many steps as the buffer requires. */
 function feed(reader: MessageReader, bytes: Uint8Array): void {
   for (let at = 0; at < bytes.length; ) {
     const room = reader.room();
-    assert.ok(room.length > 0, 'there is always room for a byte');
+    assert.ok(room.length > 0, 'the receive buffer must have space for at least one byte');
     const count = Math.min(room.length, bytes.length - at);
     room.set(bytes.subarray(at, at + count));
     reader.received(count);
@@ -49,7 +50,7 @@ const payloads = fc.oneof(
   fc.integer({ min: 0, max: BYTES_MAX }).map((bytes) => new Uint8Array(bytes).fill(bytes)),
 );
 
-/** Of one message: how it is divided, and the ping between each two parts. */
+/** Generates a message, the points at which it is fragmented, and an optional ping to send after each fragment. */
 const messages = fc.record({
   binary: fc.boolean(),
   payload: payloads,
@@ -58,7 +59,7 @@ const messages = fc.record({
   lengthBytes: fc.constantFrom(0, 2, 8),
 });
 
-test('whatever the cuts: the messages that were sent, in order', () => {
+test('any chunking of the stream yields the sent messages in order', () => {
   const chunkBytes = fc.array(fc.integer({ min: 1, max: 100_000 }), { minLength: 1, maxLength: 20 });
   fc.assert(
     fc.property(fc.array(messages, { maxLength: 8 }), chunkBytes, fc.boolean(), (sent, chunks, pushed) => {
@@ -90,7 +91,7 @@ test('whatever the cuts: the messages that were sent, in order', () => {
   );
 });
 
-test('byte by byte', () => {
+test('a stream that arrives one byte at a time yields the sent messages', () => {
   const sent = [new Uint8Array(0), new Uint8Array(126).fill(1), new Uint8Array(65_536).fill(2)];
   const { told, reader } = listener();
   for (const byte of Buffer.concat(sent.map((payload) => frame(OPCODE.binary, payload)))) feed(reader, Buffer.of(byte));
@@ -105,26 +106,26 @@ const rest = (bytes: number, final = true): Buffer => frame(OPCODE.continuation,
 
 const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masked', Buffer.of(0x82, 0x81, 1, 2, 3, 4, 5), 1002],
-  ['masked, of a longer form', Buffer.of(0x82, 0xfe, 0, 200), 1002],
-  ['masked, of the longest form', Buffer.of(0x82, 0xff, 0, 0), 1002],
-  ['a reserved bit', Buffer.of(0xc2, 0), 1002],
-  ['another reserved bit', Buffer.of(0x92, 0), 1002],
+  ['masked frame with a 16-bit length', Buffer.of(0x82, 0xfe, 0, 200), 1002],
+  ['masked frame with a 64-bit length', Buffer.of(0x82, 0xff, 0, 0), 1002],
+  ['reserved bit RSV1', Buffer.of(0xc2, 0), 1002],
+  ['reserved bit RSV3', Buffer.of(0x92, 0), 1002],
   ['opcode 3', Buffer.of(0x83, 0), 1002],
   ['opcode 11', Buffer.of(0x8b, 0), 1002],
-  ['a long ping', frame(OPCODE.ping, new Uint8Array(126)), 1002],
-  ['a divided ping', frame(OPCODE.ping, new Uint8Array(1), false), 1002],
-  ['a continuation of nothing', rest(1), 1002],
-  ['a message within a divided one', Buffer.concat([part(1), frame(OPCODE.binary, new Uint8Array(1))]), 1002],
-  ['too long by one byte', frame(OPCODE.binary, new Uint8Array(BYTES_MAX + 1)).subarray(0, 10), 1009],
-  ['a length beyond 2^53', Buffer.of(0x82, 127, 255, 255, 255, 255, 255, 255, 255, 255), 1009],
-  ['too long in two parts', Buffer.concat([part(BYTES_MAX), rest(1).subarray(0, 2)]), 1009],
-  ['a close frame of one byte', frame(OPCODE.close, Buffer.of(3)), 1002],
-  ['a close frame with a code that is never sent', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
-  ['a close frame with a reason that is no text', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
+  ['ping longer than 125 bytes', frame(OPCODE.ping, new Uint8Array(126)), 1002],
+  ['fragmented ping', frame(OPCODE.ping, new Uint8Array(1), false), 1002],
+  ['continuation without a first fragment', rest(1), 1002],
+  ['new message inside a fragmented message', Buffer.concat([part(1), frame(OPCODE.binary, new Uint8Array(1))]), 1002],
+  ['message one byte over the limit', frame(OPCODE.binary, new Uint8Array(BYTES_MAX + 1)).subarray(0, 10), 1009],
+  ['length above 2^53', Buffer.of(0x82, 127, 255, 255, 255, 255, 255, 255, 255, 255), 1009],
+  ['two fragments that together exceed the limit', Buffer.concat([part(BYTES_MAX), rest(1).subarray(0, 2)]), 1009],
+  ['close frame with a one-byte payload', frame(OPCODE.close, Buffer.of(3)), 1002],
+  ['close frame with a reserved code', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
+  ['close frame whose reason is not UTF-8', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
 ];
 
 for (const [name, bytes, code] of VIOLATIONS) {
-  test(`refused as soon as it can be told: ${name}`, () => {
+  test(`an invalid frame is rejected as soon as it is detectable: ${name}`, () => {
     for (const whole of [true, false]) {
       const { told, reader } = listener();
       const good = frame(OPCODE.binary, Buffer.of(7));
@@ -133,12 +134,12 @@ for (const [name, bytes, code] of VIOLATIONS) {
         else for (const byte of [...good, ...bytes]) feed(reader, Buffer.of(byte));
       };
       assert.throws(run, (error: unknown) => error instanceof WebSocketViolation && error.code === code);
-      assert.deepEqual(told, [['binary', Buffer.of(7)]], 'what came before it was handed out');
+      assert.deepEqual(told, [['binary', Buffer.of(7)]], 'the preceding valid message must be delivered');
     }
   });
 }
 
-test('the largest message, whole and divided', () => {
+test('a message of the maximum size is accepted, whole or fragmented', () => {
   const { told, reader } = listener();
   feed(reader, frame(OPCODE.binary, new Uint8Array(BYTES_MAX)));
   feed(reader, Buffer.concat([part(BYTES_MAX - 1), rest(1)]));
@@ -155,19 +156,19 @@ function liveHeapBytes(): number {
   return process.memoryUsage().heapUsed;
 }
 
-test('parts without end take no memory', () => {
+test('an unbounded number of empty fragments uses no memory', () => {
   const { told, reader } = listener();
   feed(reader, part(1));
   const empty = Buffer.concat(Array.from({ length: 1_000 }, () => rest(0, false)));
   const before = liveHeapBytes();
   for (let i = 0; i < 1_000; i++) feed(reader, empty);
-  // Keeping as little as one pointer for each of the million parts would take 8 MB.
+  // Keeping even one pointer for each of the million fragments would take 8 MB.
   assert.ok(liveHeapBytes() - before < 4 * 1024 * 1024);
   feed(reader, rest(1));
   assert.deepEqual(told, [['binary', Buffer.alloc(2)]]);
 });
 
-test('what a close frame says, and nothing after the reader was stopped', () => {
+test('a close frame reports its code, and a stopped reader reports no more events', () => {
   const { told, reader } = listener();
   feed(reader, Buffer.concat([frame(OPCODE.close, Buffer.of(0x03, 0xe9)), frame(OPCODE.close, Buffer.alloc(0))]));
   assert.deepEqual(told, [

@@ -1,9 +1,9 @@
-// What outcome tests share.
+// Helpers for tests that check the outcome of a failed call.
 import assert from 'node:assert/strict';
 import { EraftError } from '../../ts/base/errors.js';
 import { type Bench, bench, type Watched } from './fake-link.js';
 
-/** A store with a session, so that the next frame is the first batch of interest. */
+/** Creates a client that already has a session, so that the next frame is the first batch of the test. */
 export async function ready(): Promise<Bench> {
   const b = bench();
   void b.kv.put('first', '');
@@ -13,7 +13,7 @@ export async function ready(): Promise<Bench> {
   return b;
 }
 
-/** Code, outcome and retryable of a rejected call. */
+/** Returns `[code, outcome, retryable]` of a rejected call. */
 export function told(call: Watched<unknown>): unknown[] {
   assert.ok(EraftError.is(call.error), `${call.state} ${String(call.error)}`);
   return [call.error.code, call.error.outcome, call.error.retryable];

@@ -1,4 +1,4 @@
-// Deadlines, signals, refusals and lost sessions: what a caller is told is so.
+// Tests that the reported outcome of a write is correct after timeouts, aborts, rejections and expired sessions.
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { test } from 'node:test';
@@ -14,7 +14,7 @@ const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 const DISK_FULL = new EraftError('ERAFT_DISK_FULL', 'the disk of the leader is full');
 const IN_DOUBT = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader was lost');
 
-test('a write that was sent and not answered in time has an unknown outcome', async () => {
+test('a write that was sent and then timed out has an unknown outcome', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const put = watch(kv.put('k', 'v', { timeoutMs: 100 }));
@@ -22,7 +22,7 @@ test('a write that was sent and not answered in time has an unknown outcome', as
   assert.deepEqual(told(put), ['ERAFT_TIMEOUT', 'unknown', false]);
 });
 
-test('a write that was never sent was not applied', async () => {
+test('a write that times out before it is sent is reported as not applied', async () => {
   const { kv, link, clock } = await ready();
   link.down(UNAVAILABLE);
   const put = watch(kv.put('k', 'v'));
@@ -32,10 +32,10 @@ test('a write that was never sent was not applied', async () => {
   assert.deepEqual(told(put), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
   link.up();
   await clock.pass(10_000);
-  assert.equal(link.sent.length, 0, 'and is not sent afterwards');
+  assert.equal(link.sent.length, 0, 'the write must not be sent after its timeout');
 });
 
-test('a batch that was refused for certain is not applied after its callers were told so', async () => {
+test('a write that was reported as not applied is left out when its batch is retried', async () => {
   const { kv, model, link, clock } = await ready();
   link.fate = () => UNAVAILABLE;
   const short = watch(kv.put('short', 'v', { timeoutMs: 50 }));
@@ -43,7 +43,7 @@ test('a batch that was refused for certain is not applied after its callers were
   await clock.pass(60);
   assert.deepEqual(told(short), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
   assert.equal(long.state, 'pending');
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   await clock.pass(2_000);
   assert.equal(long.state, 'fulfilled');
   assert.deepEqual(
@@ -52,29 +52,29 @@ test('a batch that was refused for certain is not applied after its callers were
   );
 });
 
-test('the writes behind a hole in the session move to another session and are applied once', async () => {
+test('writes after an abandoned sequence number move to a new session and are applied once', async () => {
   const { kv, model, link, clock } = await ready();
   link.fate = (_f, index) => (index === 0 ? UNAVAILABLE : 'hold');
   const first = watch(kv.put('a', '1', { timeoutMs: 5 }));
   await clock.endTurn();
   const second = watch(kv.put('b', '2'));
   await clock.endTurn();
-  assert.equal(link.sent.length, 2, 'both are on their way');
+  assert.equal(link.sent.length, 2, 'both batches must be in flight');
   const [, late] = link.sent;
   await clock.pass(5);
   assert.deepEqual(told(first), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   await clock.pass(100);
   assert.equal(second.state, 'fulfilled');
   assert.ok(late);
-  model.handle(late); // the copy of the old session arrives after all
+  model.handle(late); // The request from the old session arrives late.
   assert.deepEqual(
     model.applied.map((a) => [a.key, a.value]),
     [['b', '2']],
   );
 });
 
-test('a full disk is told by name, when the time is up', async () => {
+test('a write to a full disk is retried until its timeout and then fails with ERAFT_DISK_FULL', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => DISK_FULL;
   const put = watch(kv.put('k', 'v', { timeoutMs: 500 }));
@@ -82,7 +82,7 @@ test('a full disk is told by name, when the time is up', async () => {
   assert.deepEqual(told(put), ['ERAFT_DISK_FULL', 'not-applied', true]);
 });
 
-test('a copy in doubt keeps the outcome unknown, whatever is refused later', async () => {
+test('after one attempt with an unknown outcome, later rejections do not make the write not-applied', async () => {
   const { kv, link, clock } = await ready();
   link.fate = (_f, index) => (index === 0 ? IN_DOUBT : UNAVAILABLE);
   const put = watch(kv.put('k', 'v', { timeoutMs: 500 }));
@@ -91,10 +91,10 @@ test('a copy in doubt keeps the outcome unknown, whatever is refused later', asy
   assert.deepEqual(told(put), ['ERAFT_TIMEOUT', 'unknown', false]);
 });
 
-test('every copy has the same body', async () => {
+test('every retry of a batch has the same body', async () => {
   const { kv, link, clock } = await ready();
   link.fate = (_f, index) =>
-    index < 4 ? ([NOT_LEADER, IN_DOUBT, UNAVAILABLE, 'lose answer' as const][index] ?? 'lose') : 'answer';
+    index < 4 ? ([NOT_LEADER, IN_DOUBT, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request') : 'respond';
   const put = watch(kv.increment('k'));
   await clock.pass(300);
   link.down(UNAVAILABLE);
@@ -107,15 +107,15 @@ test('every copy has the same body', async () => {
   assert.deepEqual(link.followed[0], { id: 2, address: '127.0.0.1:2461' });
 });
 
-test('a batch whose callers gave up is finished in the background, so that those behind it are applied', async () => {
+test('a batch whose calls timed out is completed in the background, so later batches are applied', async () => {
   const { kv, model, link, clock } = await ready();
-  link.fate = () => 'lose';
+  link.fate = () => 'drop request';
   const lost = watch(kv.put('a', '1', { timeoutMs: 100 }));
   await clock.pass(150);
   assert.deepEqual(told(lost), ['ERAFT_TIMEOUT', 'unknown', false]);
   const next = watch(kv.put('b', '2'));
   await clock.settle();
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   link.down(UNAVAILABLE);
   link.up();
   await clock.settle();
@@ -126,9 +126,9 @@ test('a batch whose callers gave up is finished in the background, so that those
   );
 });
 
-test('a gap is filled before what is behind it is sent again', async () => {
+test('after a sequence gap, the missing batch is resent before the later ones', async () => {
   const { kv, model, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? UNAVAILABLE : 'answer');
+  link.fate = (_f, index) => (index === 0 ? UNAVAILABLE : 'respond');
   const calls = [];
   for (const key of ['a', 'b', 'c']) {
     calls.push(watch(kv.put(key, '')));
@@ -144,9 +144,9 @@ test('a gap is filled before what is behind it is sent again', async () => {
   assert.deepEqual(sequences, [2, 3, 4, 2, 3, 4]);
 });
 
-test('a batch acknowledges only what was answered: a lost result is still there when it is asked for again', async () => {
+test('only received responses are acknowledged, so a retry recovers a lost result', async () => {
   const { kv, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? 'lose answer' : 'answer');
+  link.fate = (_f, index) => (index === 0 ? 'drop response' : 'respond');
   const first = watch(kv.increment('n', 5));
   await clock.endTurn();
   const second = watch(kv.increment('n', 1));
@@ -158,7 +158,7 @@ test('a batch acknowledges only what was answered: a lost result is still there 
   assert.equal(first.value?.value, 5);
 });
 
-test('a session that was forgotten: what cannot have been applied goes on in a new one', async () => {
+test('when a session expires, a write that cannot have been applied is retried in a new session', async () => {
   const { kv, model, clock } = await ready();
   model.sessions.clear();
   const put = watch(kv.put('k', 'v'));
@@ -170,16 +170,16 @@ test('a session that was forgotten: what cannot have been applied goes on in a n
   );
 });
 
-test('a session that was forgotten: what may have been applied is told to be in doubt', async () => {
+test('when a session expires, a write that may have been applied has an unknown outcome', async () => {
   const { kv, model, link, clock } = await ready();
-  link.fate = () => 'lose answer';
+  link.fate = () => 'drop response';
   const first = watch(kv.put('a', ''));
   const never = () => watch(kv.put('b', ''));
   await clock.settle();
   link.down(UNAVAILABLE);
   const second = never();
   model.sessions.clear();
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   link.up();
   await clock.settle();
   assert.deepEqual(told(first), ['ERAFT_SESSION_EXPIRED', 'unknown', false]);
@@ -190,7 +190,7 @@ test('a session that was forgotten: what may have been applied is told to be in 
   );
 });
 
-test('results that are no longer stored: puts know theirs from the revision, others are in doubt', async () => {
+test('if stored results were discarded, a put returns its revision and other writes have an unknown outcome', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const put = watch(kv.put('a', ''));
@@ -208,9 +208,9 @@ test('results that are no longer stored: puts know theirs from the revision, oth
   assertMentions(String(increment.error), 41);
 });
 
-test('a request that the cluster refuses for good rejects its own turn, and the next turns go on', async () => {
+test('a non-retryable error rejects only its own batch, and later batches succeed', async () => {
   const { kv, model, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'answer');
+  link.fate = (_f, index) => (index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'respond');
   const bad = watch(kv.put('bad', ''));
   await clock.endTurn();
   const good = watch(kv.put('good', ''));
@@ -223,7 +223,7 @@ test('a request that the cluster refuses for good rejects its own turn, and the 
   );
 });
 
-test('an aborted write: still queued, it is not applied; sent, it is unknown', async () => {
+test('an aborted write is not applied if it was still queued, and has an unknown outcome if it was sent', async () => {
   const { kv, model, link, clock } = await ready();
   link.fate = () => 'hold';
   const controller = new AbortController();
@@ -237,7 +237,7 @@ test('an aborted write: still queued, it is not applied; sent, it is unknown', a
   assert.deepEqual(told(queued), ['ERAFT_ABORTED', 'not-applied', false]);
   assert.equal((queued.error as Error).name, 'AbortError');
   assert.equal(((queued.error as Error).cause as Error).message, 'enough');
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   for (const frame of link.sent) link.answerSoon(frame);
   await clock.settle();
   assert.equal(neighbour.state, 'fulfilled');
@@ -252,7 +252,7 @@ test('an aborted write: still queued, it is not applied; sent, it is unknown', a
   assert.equal((read.error as Error).name, 'AbortError');
 });
 
-test('a signal is let go of when the call is settled', async () => {
+test('the abort listener is removed when the call settles', async () => {
   const { kv, clock } = await ready();
   const controller = new AbortController();
   const put = kv.put('k', '', { signal: controller.signal });
@@ -262,11 +262,11 @@ test('a signal is let go of when the call is settled', async () => {
   assert.equal(getEventListeners(controller.signal, 'abort').length, 0);
 });
 
-test('a transaction whose entries did not fit the answer changed nothing and is tried in a batch of its own', async () => {
+test('a failed transaction whose entries did not fit in the response is retried in its own batch', async () => {
   const { kv, link, clock } = await ready();
   const { resultBatch } = await import('../support/read-results.js');
   const { FRAME, frameOf, readFrameHeader } = await import('../../ts/proto/frame.js');
-  link.fate = (_f, index) => (index === 0 ? 'hold' : 'answer');
+  link.fate = (_f, index) => (index === 0 ? 'hold' : 'respond');
   const put = watch(kv.put('a', '1'));
   const swap = watch(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
   await clock.settle();
@@ -287,10 +287,10 @@ test('a transaction whose entries did not fit the answer changed nothing and is 
       [1, 0],
     ],
   );
-  assert.equal(swap.state, 'pending', 'the model answers it with a gap: it never saw the first copy');
+  assert.equal(swap.state, 'pending', 'the retry must stay pending: the model never received the first batch and reports a gap');
 });
 
-test('an administrator stays with the replica that it has asked, until it is answered or gives up', async () => {
+test('an admin request pins the connection to its node until it times out', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const split = watch(kv.cluster.split('m', { timeoutMs: 100 }));

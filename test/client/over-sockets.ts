@@ -1,13 +1,13 @@
-// Clients and replicas of a test that talk over real sockets.
+// Starts fake nodes and clients on real sockets, and closes them after each test.
 import { after, afterEach } from 'node:test';
 import { Client, type ClientOptions } from '../../ts/client/client.js';
 import { Model } from '../support/client/model.js';
 import { FakeReplica } from './fake-replica.js';
 
-/** What a test has opened: closed when it ends, the newest first. */
+/** Resources that are closed after the current test, in reverse order. */
 export const open: { close(): Promise<unknown> }[] = [];
 
-// An idle client does not keep a process alive, and some tests wait for one.
+// An idle client does not keep the process alive, but some tests wait for an event from an idle client.
 const awake = setInterval(() => undefined, 1_000);
 after(() => clearInterval(awake));
 

@@ -1,4 +1,4 @@
-// A client and the process that it lives in.
+// Tests how a client interacts with its process: exit, uncaught exceptions and mocked timers.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeReplica } from './fake-replica.js';
 
-/** Runs a part of lonely.ts to its own end. @returns what it said */
+/** Runs a scenario of lonely.ts in a child process until it exits, and returns its stdout. */
 async function alone(part: string, prepare: (server: FakeReplica) => void = () => undefined): Promise<string> {
   const server = await FakeReplica.listen(1);
   prepare(server);
@@ -25,11 +25,11 @@ async function alone(part: string, prepare: (server: FakeReplica) => void = () =
   }
 }
 
-test('idle, it lets the process end, also when the first address of a name refused', { timeout: 60_000 }, async () => {
+test('an idle client lets the process exit even if the first address of a host name refused the connection', { timeout: 60_000 }, async () => {
   assert.equal(await alone('dualStack'), 'dualStack done\n');
 });
 
-test('a listener that throws does not end the client', { timeout: 60_000 }, async () => {
+test('an event listener that throws does not stop the client', { timeout: 60_000 }, async () => {
   let cut = false;
   const said = await alone('throwing', (server) => {
     server.intercept = (frame, socket) => {
@@ -42,6 +42,6 @@ test('a listener that throws does not end the client', { timeout: 60_000 }, asyn
   assert.equal(said, 'mine\nthrowing done\n');
 });
 
-test('calls are answered while timers are mocked', { timeout: 60_000 }, async () => {
+test('calls complete while timers are mocked', { timeout: 60_000 }, async () => {
   assert.equal(await alone('mocked'), 'mocked done\n');
 });

@@ -1,4 +1,4 @@
-// Bounded queues, closing, and the end of a link.
+// Tests the client's queue limits, close(), and permanent transport failures.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -7,7 +7,7 @@ import { ready, told } from './outcome.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 
-test('a queue that is full refuses at the door', async () => {
+test('a write is rejected with ERAFT_OVERLOADED while the queue is full', async () => {
   const { kv, link, clock } = bench({ queueCommandsMax: 3 });
   link.down(UNAVAILABLE);
   const kept = [1, 2, 3].map((n) => watch(kv.put(`k${n}`, '')));
@@ -22,7 +22,7 @@ test('a queue that is full refuses at the door', async () => {
   assert.equal(again.state, 'fulfilled');
 });
 
-test('a queue is bounded in bytes too, and what was given up makes room', async () => {
+test('the queue is limited in bytes, and an aborted write frees its space', async () => {
   const { kv, link, clock } = bench({ queueBytesMax: 1_000 });
   link.down(UNAVAILABLE);
   const controller = new AbortController();
@@ -38,7 +38,7 @@ test('a queue is bounded in bytes too, and what was given up makes room', async 
   assert.equal(second.state, 'fulfilled');
 });
 
-test('reads are bounded likewise', async () => {
+test('a read is rejected with ERAFT_OVERLOADED while the queue is full', async () => {
   const { kv, link, clock } = bench({ queueCommandsMax: 2 });
   link.down(UNAVAILABLE);
   const kept = watch(kv.getMany(['a', 'b']));
@@ -50,7 +50,7 @@ test('reads are bounded likewise', async () => {
   assert.equal(kept.state, 'fulfilled');
 });
 
-test('close waits for what is pending, and takes nothing more', async () => {
+test('close() waits for pending calls and rejects new ones', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const put = watch(kv.put('k', ''));
@@ -71,7 +71,7 @@ test('close waits for what is pending, and takes nothing more', async () => {
   assert.equal(link.closed, true);
 });
 
-test('close rejects what is left with an honest outcome', async () => {
+test('when close() times out, it rejects the remaining calls with the correct outcomes', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const sent = watch(kv.put('sent', ''));
@@ -90,10 +90,10 @@ test('close rejects what is left with an honest outcome', async () => {
   assert.deepEqual(told(sent), ['ERAFT_CLOSED', 'unknown', false]);
   assert.deepEqual(told(queued), ['ERAFT_CLOSED', 'not-applied', false]);
   assert.deepEqual(told(read), ['ERAFT_CLOSED', undefined, false]);
-  assert.equal(clock.alarms, 0, 'no timer is left');
+  assert.equal(clock.alarms, 0, 'no timer may remain');
 });
 
-test('await using closes', async () => {
+test('leaving an "await using" scope closes the client', async () => {
   const b = await ready();
   {
     await using kv = b.kv;
@@ -103,7 +103,7 @@ test('await using closes', async () => {
   assert.equal(b.link.closed, true);
 });
 
-test('an idle store has no timer that keeps the process alive', async () => {
+test('an idle client has no timer that keeps the process alive', async () => {
   const { kv, clock } = await ready();
   assert.equal(clock.alarms, 0);
   void kv.put('k', '');
@@ -112,7 +112,7 @@ test('an idle store has no timer that keeps the process alive', async () => {
   assert.equal(clock.alarms, 0);
 });
 
-test('a link that has ended rejects everything, now and later', async () => {
+test('a permanent transport failure rejects pending and later calls', async () => {
   const { kv, link, clock } = await ready();
   link.fate = () => 'hold';
   const sent = watch(kv.put('sent', ''));

@@ -1,4 +1,4 @@
-// Point reads: gathered, answered over one snapshot, repeated as often as it takes.
+// Tests point reads: batching, decoding, retries and timeouts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -19,7 +19,7 @@ async function filled(): Promise<Bench> {
   return b;
 }
 
-test('the reads of one turn are one batch for each way of reading', async () => {
+test('reads of one turn are sent as one batch per combination of read options', async () => {
   const { kv, link, clock } = await filled();
   const text = kv.as('utf8', 'utf8');
   const all = Promise.all([
@@ -48,7 +48,7 @@ test('the reads of one turn are one batch for each way of reading', async () => 
   );
 });
 
-test('values have memory of their own and are plain', async () => {
+test('a returned value is a plain Uint8Array with its own buffer', async () => {
   const { kv, clock } = await filled();
   const get = kv.get('a');
   await clock.settle();
@@ -58,7 +58,7 @@ test('values have memory of their own and are plain', async () => {
   assert.equal(value.buffer.byteLength, 3);
 });
 
-test('text is decoded strictly: other bytes are a TypeError, and only for their own call', async () => {
+test('a value that is not valid UTF-8 rejects only its own call, with a TypeError', async () => {
   const { kv, clock } = await filled();
   const text = kv.as('utf8', 'utf8');
   const bad = watch(text.getMany(['raw', 'a']));
@@ -70,7 +70,7 @@ test('text is decoded strictly: other bytes are a TypeError, and only for their 
   assert.deepEqual(raw.value, { key: 'raw', value: new Uint8Array([0xff, 0xfe]), revision: 4 });
 });
 
-test('a byte order mark is part of the text', async () => {
+test('a byte order mark is preserved in keys and values', async () => {
   const { kv, clock } = bench();
   const text = kv.as('utf8', 'utf8');
   void text.put('\ufeffk', '\ufeffv');
@@ -82,38 +82,38 @@ test('a byte order mark is part of the text', async () => {
   assert.deepEqual(again.value, { key: '\ufeffk', value: '\ufeffv', revision: 2 });
 });
 
-test('a refused read is tried again until it is answered', async () => {
+test('a read that fails with a retryable error is retried until it succeeds', async () => {
   const { kv, link, clock } = await filled();
-  link.fate = (_frame, index) => (index < 3 ? UNAVAILABLE : 'answer');
+  link.fate = (_frame, index) => (index < 3 ? UNAVAILABLE : 'respond');
   const get = watch(kv.as('utf8', 'utf8').get('a'));
   await clock.pass(200);
   assert.equal(get.value, 'one');
   assert.equal(link.sent.length, 4);
 });
 
-test('a read that was refused is sent again, also when another one is answered while it waits', async () => {
+test('a rejected read is retried even if another read completes during its backoff', async () => {
   const { kv, link, clock } = await filled();
-  link.fate = (_frame, index) => (index === 0 ? UNAVAILABLE : 'answer');
+  link.fate = (_frame, index) => (index === 0 ? UNAVAILABLE : 'respond');
   const reads = [watch(kv.get('a')), watch(kv.get('b', { consistency: 'stale' }))];
   await clock.pass(200);
   for (const read of reads) assert.equal(read.state, 'fulfilled');
 });
 
-test('a read whose answer was lost is sent again on the next link', async () => {
+test('a lost read is resent after reconnecting', async () => {
   const { kv, link, clock } = await filled();
-  link.fate = () => 'lose';
+  link.fate = () => 'drop request';
   const get = watch(kv.as('utf8', 'utf8').get('a'));
   await clock.settle();
   link.down(UNAVAILABLE);
   await clock.pass(100);
   assert.equal(get.state, 'pending');
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   link.up();
   await clock.settle();
   assert.equal(get.value, 'one');
 });
 
-test('a read that nobody answers rejects at its deadline, retryable', async () => {
+test('a read without a response fails at its deadline with a retryable error', async () => {
   const { kv, link, clock } = await filled();
   link.fate = () => 'hold';
   const get = watch(kv.get('a', { timeoutMs: 300 }));
@@ -124,7 +124,7 @@ test('a read that nobody answers rejects at its deadline, retryable', async () =
   assert.deepEqual([get.error.code, get.error.retryable, get.error.outcome], ['ERAFT_READ_TIMEOUT', true, undefined]);
 });
 
-test('without a link a read says why', async () => {
+test('a read that times out while disconnected reports the connection error', async () => {
   const { kv, link, clock } = await filled();
   link.down(new EraftError('ERAFT_UNAVAILABLE', 'ECONNREFUSED'));
   const get = watch(kv.get('a'));
@@ -134,7 +134,7 @@ test('without a link a read says why', async () => {
   assert.match(get.error.message, /ECONNREFUSED/);
 });
 
-test('values that did not fit the answer are asked for again, in smaller batches', async () => {
+test('values that did not fit in the response are requested again in smaller batches', async () => {
   const { kv, model, link, clock } = bench();
   for (let i = 0; i < 9; i++) void kv.put(`k${i}`, new Uint8Array(700_000).fill(i));
   await clock.settle();
@@ -145,7 +145,7 @@ test('values that did not fit the answer are asked for again, in smaller batches
   for (const [i, get] of gets.entries()) assert.equal(get.value?.[699_999], i);
 });
 
-test('getMany is of one moment, so what does not fit one answer is an error', async () => {
+test('getMany fails if its values do not fit in one response, because it reads from one snapshot', async () => {
   const { kv, model, clock } = bench();
   for (let i = 0; i < 4; i++) void kv.put(`k${i}`, new Uint8Array(700_000));
   await clock.settle();
@@ -158,7 +158,7 @@ test('getMany is of one moment, so what does not fit one answer is an error', as
   assert.equal(other.value?.length, 700_000);
 });
 
-test('an answer that does not match its question fails the link, and the read goes on elsewhere', async () => {
+test('a response that does not match its request fails the connection, and the read is retried', async () => {
   const { kv, link, clock } = await filled();
   link.fate = () => 'hold';
   const get = watch(kv.as('utf8', 'utf8').get('a'));
@@ -167,13 +167,13 @@ test('an answer that does not match its question fails the link, and the read go
   link.deliver(frameOf(FRAME.values, 1, request, 0, readResult(9, [{ present: false }, { present: false }])));
   assert.equal(link.failures[0]?.code, 'ERAFT_BAD_REQUEST');
   assert.equal(get.state, 'pending');
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   link.up();
   await clock.settle();
   assert.equal(get.value, 'one');
 });
 
-test('reads wait while as many as allowed are in flight, and gather', async () => {
+test('at the in-flight limit, further reads wait and are merged into one batch', async () => {
   const { kv, link, clock } = await filled();
   link.fate = () => 'hold';
   const gets = [];
@@ -182,14 +182,14 @@ test('reads wait while as many as allowed are in flight, and gather', async () =
     await clock.settle();
   }
   assert.equal(link.sent.length, 8);
-  link.fate = () => 'answer';
+  link.fate = () => 'respond';
   for (const frame of link.sent.slice(0, 8)) link.answerSoon(frame);
   await clock.settle();
   assert.ok(gets.every((get) => get.state === 'fulfilled'));
   assert.equal(link.sent.length, 9);
 });
 
-test('the status comes as documented', async () => {
+test('status() returns the leader and the role of each node', async () => {
   const { kv, clock } = bench();
   const status = watch(kv.status());
   await clock.settle();
@@ -197,7 +197,7 @@ test('the status comes as documented', async () => {
   assert.equal(status.value?.replicas[0]?.role, 'leader');
 });
 
-test('calls that follow each other share a timer, and an idle store has none', async () => {
+test('consecutive calls share a timer, and an idle client has none', async () => {
   const { kv, clock } = await filled();
   assert.equal(clock.alarms, 0);
   let armed = 0;
@@ -208,12 +208,12 @@ test('calls that follow each other share a timer, and an idle store has none', a
   };
   for (let i = 0; i < 10; i++) {
     const get = kv.get('a');
-    const done = get.then(() => (i === 9 ? undefined : kv.get('b'))); // before its turn ends
+    const done = get.then(() => (i === 9 ? undefined : kv.get('b'))); // Starts the next call in the same turn.
     await clock.settle();
     await done;
   }
   assert.ok(armed <= 10, `${armed} timers for 19 calls`);
-  assert.equal(clock.alarms, 0, 'nothing keeps the process alive');
+  assert.equal(clock.alarms, 0, 'no timer may keep the process alive');
   const late = watch(kv.get('a', { timeoutMs: 50 }));
   const lost = watch(kv.get('a', { timeoutMs: 20 }));
   assert.equal(clock.alarms, 1);

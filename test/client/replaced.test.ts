@@ -1,4 +1,5 @@
-// Another cluster answers at some endpoints of a client, and the rest are away. In virtual time and without sockets.
+// Tests a client when another cluster serves some of its endpoints and the others are unreachable. Runs in virtual
+// time, without sockets.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../ts/base/errors.js';
@@ -16,7 +17,7 @@ const assertGolden = goldenFile(import.meta.url);
 const NOTHING = (): void => undefined;
 type There = 'ours' | 'other' | 'refuses' | 'silent';
 
-/** A client of two endpoints, with a watch. */
+/** Creates a client with two endpoints and starts a watch. */
 async function watching() {
   const clock = new VirtualClock();
   let there: readonly There[] = ['ours', 'ours'];
@@ -25,9 +26,9 @@ async function watching() {
     const id = Number(address.at(-1));
     const found = there[id - 1];
     clock.after(1, () => {
-      if (found === 'refuses') events.gone('nobody is there');
+      if (found === 'refuses') events.gone('connection refused');
       if (found === 'refuses' || found === 'silent') return;
-      if (found === 'ours') hangUp = () => events.gone('it has stopped');
+      if (found === 'ours') hangUp = () => events.gone('the node stopped');
       events.open();
       events.message(encodeWelcome(welcomeOf(id, found === 'ours' ? CLUSTER : 'e'.repeat(32))), true);
     });
@@ -40,7 +41,7 @@ async function watching() {
   const errors: EraftError[] = [];
   const changes = client.watch({ cursor: `${CLUSTER}~~1.0..`, initial: true })[Symbol.asyncIterator]();
   changes.next().catch((error) => errors.push(error));
-  /** The connection breaks, and the endpoints are like this for so long. */
+  /** Breaks the connection, puts the endpoints into `states`, and advances the clock by `ms`. */
   const be = async (now: readonly There[], ms: number): Promise<void> => {
     there = now;
     hangUp();
@@ -52,18 +53,18 @@ async function watching() {
 }
 
 for (const away of ['refuses', 'silent'] as const) {
-  test(`a watch ends when another cluster stays at one endpoint (the other one: ${away})`, async () => {
+  test(`a watch fails if another cluster keeps serving one endpoint and the other is down (${away})`, async () => {
     const { client, errors, be } = await watching();
     await be(['other', away], 30_000);
     assert.equal(errors[0]?.code, 'ERAFT_WRONG_CLUSTER');
     assertMentions(errors[0].message, 'replica:1');
     assertGolden(`watch ends; the other endpoint: ${away}`, maskNumbers(errors[0].message));
     await be(['other', 'ours'], 10_000);
-    assert.equal(client.state, 'connected', 'its cluster was only away');
+    assert.equal(client.state, 'connected', 'the client must reconnect when its own cluster returns');
   });
 }
 
-test('a watch outlasts short breaks although one endpoint is of another cluster', async () => {
+test('a watch survives short outages even if one endpoint belongs to another cluster', async () => {
   const { errors, be } = await watching();
   for (let i = 0; i < 5; i++) {
     await be(['other', 'refuses'], 5_000);
@@ -72,7 +73,7 @@ test('a watch outlasts short breaks although one endpoint is of another cluster'
   assert.deepEqual(errors, []);
 });
 
-test('a watch waits however long all endpoints are away', async () => {
+test('a watch keeps waiting while all endpoints are unreachable', async () => {
   const { errors, be } = await watching();
   await be(['refuses', 'silent'], 120_000);
   assert.deepEqual(errors, []);

@@ -1,4 +1,4 @@
-// Over real sockets: which replica the client goes to, when connections break and others lead.
+// Tests which node the client connects to after connection failures and leader changes. Uses real sockets.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -10,13 +10,13 @@ import { Model } from '../support/client/model.js';
 import { FakeReplica, welcomeOf } from './fake-replica.js';
 import { connect, open, replica } from './over-sockets.js';
 
-test('a connection that breaks is replaced, and every write happens once', async () => {
+test('after a connection breaks, the client reconnects and each write is applied once', async () => {
   const server = await replica();
   const client = await connect(server.address);
   let frames = 0;
   server.intercept = (frame, socket) => {
     if (readFrameHeader(frame).kind !== FRAME.write || ++frames % 3 !== 0) return false;
-    if (frames % 2 === 0) server.model.handle(frame); // applied, and the answer is lost
+    if (frames % 2 === 0) server.model.handle(frame); // The write is applied, but its response is lost.
     socket.terminate();
     return true;
   };
@@ -25,7 +25,7 @@ test('a connection that breaks is replaced, and every write happens once', async
   assert.deepEqual(values, [1, 2, 3, 4, 5, 6, 7, 8]);
 });
 
-test('a replica that comes back on its port is found again', async () => {
+test('the client reconnects to a node that restarts on the same port', async () => {
   const model = new Model();
   const first = await FakeReplica.listen(1, model);
   const client = await connect(first.address, { timeoutMs: 20_000 });
@@ -43,7 +43,7 @@ test('a replica that comes back on its port is found again', async () => {
   assert.deepEqual(states, ['connecting', 'connected']);
 });
 
-test('the next endpoint is tried when one does not answer', async () => {
+test('the next endpoint is tried when one refuses the connection', async () => {
   const dead = await FakeReplica.listen(9);
   const { address } = dead;
   await dead.close();
@@ -54,13 +54,13 @@ test('the next endpoint is tried when one does not answer', async () => {
   }
 });
 
-test('when a connection breaks, another replica is tried first, and at once', async () => {
+test('when a connection breaks, the client immediately tries a different node first', async () => {
   const model = new Model();
   const [one, two] = [await replica(1, model), await replica(2, model)];
   for (let i = 0; i < 4; i++) {
     const client = await connect([one.address, two.address]);
     const [left, found] = one.sockets.size > 0 ? [one, two] : [two, one];
-    left.greeting = () => assert.fail('it came back to where it was');
+    left.greeting = () => assert.fail('the client reconnected to the node that dropped it');
     left.cut();
     await client.put('k', String(i));
     assert.equal(found.sockets.size, 1);
@@ -70,7 +70,7 @@ test('when a connection breaks, another replica is tried first, and at once', as
   }
 });
 
-test('it goes on with replicas that it was told of when all that it was given are gone', async () => {
+test('when all configured endpoints are down, the client uses the endpoints that it discovered', async () => {
   const model = new Model();
   const one = await FakeReplica.listen(1, model);
   const two = await replica(2, model);
@@ -82,23 +82,23 @@ test('it goes on with replicas that it was told of when all that it was given ar
   assert.equal(two.kinds.includes(FRAME.write), true);
 });
 
-test('it follows the leader that a frame names, and repeats there what was not answered', async () => {
+test('the client moves to an announced leader and resends its pending requests there', async () => {
   const model = new Model();
   const [one, two] = [await replica(1, model), await replica(2, model)];
   const client = await connect(one.address, { timeoutMs: 20_000 });
   await client.put('k', '1');
-  one.intercept = () => true; // from now on it is silent
+  one.intercept = () => true; // The node stops responding.
   const put = client.put('k', '2');
   const [socket] = one.sockets;
   assert.ok(socket);
-  await once(socket, 'message'); // the write has arrived
+  await once(socket, 'message'); // Waits until the write has arrived.
   one.announce(two);
   assert.deepEqual(await put, { revision: 3 });
   assert.deepEqual(client.leader, { id: 2, address: two.address });
   assert.ok(two.kinds.includes(FRAME.write));
 });
 
-test('it follows the leader that an error names', async () => {
+test('the client moves to the leader named in ERAFT_NOT_LEADER', async () => {
   const model = new Model();
   const [one, two] = [await replica(1, model), await replica(2, model)];
   const client = await connect(one.address, { timeoutMs: 20_000 });
@@ -113,7 +113,7 @@ test('it follows the leader that an error names', async () => {
   assert.deepEqual(leaders, [{ id: 2, address: two.address }]);
 });
 
-test('a replica that knows no leader is left for one that does', async () => {
+test('the client moves to another node when its node has no leader', async () => {
   const model = new Model();
   const replicas = [await replica(1, model), await replica(2, model)];
   const client = await connect(
@@ -122,13 +122,14 @@ test('a replica that knows no leader is left for one that does', async () => {
   );
   const [cutOff, healthy] = replicas.sort((a, b) => b.sockets.size - a.sockets.size);
   assert.ok(cutOff && healthy);
-  cutOff.intercept = (frame) => readFrameHeader(frame).kind === FRAME.write; // it waits for a leader, in vain
+  // The node holds writes while it waits for a leader.
+  cutOff.intercept = (frame) => readFrameHeader(frame).kind === FRAME.write;
   cutOff.announce({ id: 0, address: '' });
   await client.put('k', 'v');
   assert.equal(healthy.sockets.size, 1);
 });
 
-test('a leader that cannot be reached costs nothing: the replica that it has goes on serving', async () => {
+test('if the announced leader is unreachable, the client keeps using its current node', async () => {
   const gone = await FakeReplica.listen(2);
   const server = await replica();
   const client = await connect(server.address);
@@ -138,7 +139,7 @@ test('a leader that cannot be reached costs nothing: the replica that it has goe
   assert.equal(client.state, 'connected');
 });
 
-test('a leader that is named while the last one is still being dialled is followed afterwards', async () => {
+test('a leader that is announced while the previous one is being dialled is connected to afterwards', async () => {
   const model = new Model();
   const [one, three] = [await replica(1, model), await replica(3, model)];
   const silent = createServer().listen(0, '127.0.0.1');

@@ -1,4 +1,4 @@
-// Scans: ranges, pages, pinned views.
+// Tests scans: ranges, pages and read snapshots.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareBytes } from '../../ts/base/bytes.js';
@@ -19,7 +19,7 @@ async function filled(): Promise<Bench> {
   return b;
 }
 
-/** Everything that a scan yields, while turns end by themselves. */
+/** Collects all items of a scan, and advances the virtual clock until the scan ends. */
 async function collect<T>(b: Bench, items: AsyncIterable<T>): Promise<T[]> {
   const all: T[] = [];
   let done = false;
@@ -38,7 +38,7 @@ async function keysOf(b: Bench, o?: ScanOptions): Promise<string[]> {
   return (await collect(b, b.kv.as('utf8', 'utf8').scan(o))).map((entry) => entry.key);
 }
 
-test('a scan yields what is in its range, in order', async () => {
+test('a scan yields the entries of its range in order', async () => {
   const b = await filled();
   assert.deepEqual(await keysOf(b), KEYS);
   assert.deepEqual(await keysOf(b, { reverse: true }), [...KEYS].reverse());
@@ -51,7 +51,7 @@ test('a scan yields what is in its range, in order', async () => {
   assert.deepEqual(first, { key: 'a', value: 'va', revision: 2 });
 });
 
-test('a range in which no key can be asks nobody', async () => {
+test('a scan of an empty range sends no request', async () => {
   const b = await filled();
   for (const o of [
     { lt: '' },
@@ -66,7 +66,7 @@ test('a range in which no key can be asks nobody', async () => {
   assert.equal(b.link.sent.length, 0);
 });
 
-test('keysOnly leaves the values away', async () => {
+test('a scan with keysOnly returns empty values', async () => {
   const b = await filled();
   const entries = await collect(b, b.kv.scan({ prefix: 'b', keysOnly: true }));
   assert.deepEqual(
@@ -75,7 +75,7 @@ test('keysOnly leaves the values away', async () => {
   );
 });
 
-test('pages go on after the last key, forwards and backwards', async () => {
+test('each page continues after the last key of the previous page, in both directions', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const text = b.kv.as('utf8', 'utf8');
@@ -91,7 +91,7 @@ test('pages go on after the last key, forwards and backwards', async () => {
   );
 });
 
-test('without a snapshot each page is of its own moment, and never older than the one before', async () => {
+test('without a snapshot, each page reads current data that is no older than the previous page', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const seen: string[] = [];
@@ -112,7 +112,7 @@ test('without a snapshot each page is of its own moment, and never older than th
   assert.ok((asked[2] ?? 0) > 7);
 });
 
-test('a snapshot shows one moment on all pages, and is released with the last one', async () => {
+test('with a snapshot, all pages are read from it, and it is released after the last page', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const scan = b.kv.as('utf8', 'utf8').scan({ snapshot: true })[Symbol.asyncIterator]();
@@ -130,7 +130,7 @@ test('a snapshot shows one moment on all pages, and is released with the last on
   assert.equal(b.model.views.size, 0);
 });
 
-test('a view is released when the scan is left early', async () => {
+test('the read snapshot is released when a scan is abandoned early', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const work = (async () => {
@@ -143,7 +143,7 @@ test('a view is released when the scan is left early', async () => {
   assert.equal(b.model.views.size, 0);
 });
 
-test('a view does not outlive its connection: views are not mixed', async () => {
+test('a snapshot scan fails with ERAFT_SNAPSHOT_LOST after a reconnect', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const scan = b.kv.scan({ snapshot: true }).pages()[Symbol.asyncIterator]();
@@ -154,12 +154,12 @@ test('a view does not outlive its connection: views are not mixed', async () => 
   b.link.up();
   const sent = b.link.sent.length;
   await assert.rejects(scan.next(), { code: 'ERAFT_SNAPSHOT_LOST', retryable: true });
-  assert.equal(b.link.sent.length, sent, 'another replica may know the same number');
+  assert.equal(b.link.sent.length, sent, 'no request may be sent: another node may use the same read snapshot id');
 });
 
-test('the first page of a snapshot may be asked for again', async () => {
+test('the first page of a snapshot scan is retried if its response is lost', async () => {
   const b = await filled();
-  b.link.fate = (_f, index) => (index === 0 ? 'lose answer' : 'answer');
+  b.link.fate = (_f, index) => (index === 0 ? 'drop response' : 'respond');
   const scan = collect(b, b.kv.scan({ snapshot: true }));
   await b.clock.settle();
   b.link.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
@@ -167,7 +167,7 @@ test('the first page of a snapshot may be asked for again', async () => {
   assert.equal((await scan).length, KEYS.length);
 });
 
-test('a lost page is asked for again; a deadline ends the waiting', async () => {
+test('a page request without a response fails at the deadline', async () => {
   const b = await filled();
   b.link.fate = () => 'hold';
   const scan = b.kv.scan({ timeoutMs: 100 })[Symbol.asyncIterator]();
@@ -177,7 +177,7 @@ test('a lost page is asked for again; a deadline ends the waiting', async () => 
   await assert.rejects(first, { code: 'ERAFT_READ_TIMEOUT' });
 });
 
-test('an aborted scan ends between pages too', async () => {
+test('a scan that is aborted between pages rejects with an AbortError', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const controller = new AbortController();
@@ -189,7 +189,7 @@ test('an aborted scan ends between pages too', async () => {
   await assert.rejects(scan.next(), { name: 'AbortError' });
 });
 
-test('what a caller writes into a key that it was given does not move the scan', async () => {
+test('modifying a returned key does not change the position of the scan', async () => {
   const b = await filled();
   b.model.pageEntriesMax = 2;
   const seen: number[] = [];
@@ -206,14 +206,14 @@ test('what a caller writes into a key that it was given does not move the scan',
   assert.deepEqual(String.fromCharCode(...seen), 'abbbc');
 });
 
-test('any range on any keys is what the same range is on a sorted array', async () => {
-  const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 3 }).map((k) => k.map((b) => (b === 3 ? 255 : b)));
+test('a scan of a random range over random keys matches the same range of a sorted array', async () => {
+  const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 3 }).map((k) => k.map((byte) => (byte === 3 ? 255 : byte)));
   const bound = fc.option(
-    fc.uint8Array({ maxLength: 3, max: 3 }).map((k) => k.map((b) => (b === 3 ? 255 : b))),
+    fc.uint8Array({ maxLength: 3, max: 3 }).map((k) => k.map((byte) => (byte === 3 ? 255 : byte))),
     { nil: undefined },
   );
   const property = fc.asyncProperty(
-    fc.uniqueArray(key, { maxLength: 30, comparator: (a, b) => compareBytes(a, b) === 0 }),
+    fc.uniqueArray(key, { maxLength: 30, comparator: (x, y) => compareBytes(x, y) === 0 }),
     fc.record({ gte: bound, gt: bound, lt: bound, lte: bound, prefix: bound }),
     fc.boolean(),
     fc.option(fc.nat(10), { nil: undefined }),

@@ -1,4 +1,4 @@
-// How much a client has on its way, to clusters that are quick and slow.
+// Tests how the send window limits the bytes in flight to fast and slow clusters.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
@@ -7,7 +7,10 @@ import { bench, TEST_LIMITS, watch } from './fake-link.js';
 
 const WRITES = 30;
 
-/** Puts large values into a cluster that needs `eachMs` for one, and answers in order. Returns the most that waited there. */
+/**
+ * Writes large values to a cluster that responds in order and takes `msPerWrite` for each. Returns the largest number
+ * of batches in flight.
+ */
 async function putMany(eachMs: number): Promise<number> {
   const { kv, link, clock } = bench({ timeoutMs: 600_000, queueBytesMax: 2 * WRITES * MiB });
   link.up({ ...TEST_LIMITS, inflightBatchesMax: LIMITS.sessionWindow });
@@ -26,27 +29,27 @@ async function putMany(eachMs: number): Promise<number> {
     await clock.settle();
   }
   assert.ok(puts.every(({ state }) => state === 'fulfilled'));
-  assert.equal(link.sent.length, WRITES, 'none was sent twice');
+  assert.equal(link.sent.length, WRITES, 'no batch may be sent twice');
   return most;
 }
 
-test('large writes wait in the client when the cluster is slow, not there', async () => {
+test('when the cluster is slow, large writes queue in the client instead of on the server', async () => {
   const quick = await putMany(1);
-  assert.ok(quick >= 8, `only ${quick} were on their way to a quick cluster`);
+  assert.ok(quick >= 8, `only ${quick} batches were in flight to a fast cluster`);
   const slow = await putMany(200);
-  assert.ok(slow <= 5, `${slow} waited in a cluster that answers two or three in half a second`);
+  assert.ok(slow <= 5, `${slow} batches were in flight to a cluster that takes 200 ms per write`);
   const stalled = await putMany(2_000);
-  assert.ok(stalled <= 3, `${stalled} waited in a cluster that needs seconds for each`);
+  assert.ok(stalled <= 3, `${stalled} batches were in flight to a cluster that takes 2 s per write`);
 });
 
-test('however quick the cluster is, no more than 16 MiB are on their way', () => {
+test('the send window never exceeds 16 MiB, even for a fast cluster', () => {
   const window = new SendWindow();
   assert.ok(window.admits(0) && !window.admits(INFLIGHT_BYTES_MAX));
   for (let now = 0; now < 1_000; now++) window.answered(MiB, now, now + 1);
   assert.ok(window.admits(INFLIGHT_BYTES_MAX - 1) && !window.admits(INFLIGHT_BYTES_MAX));
 });
 
-test('what was refused together narrows it once, and one batch may always go', () => {
+test('simultaneous rejections shrink the window only once, and one batch is always allowed', () => {
   const window = new SendWindow();
   for (let n = 0; n < 100; n++) window.tooMuch(0, 10);
   assert.ok(window.admits(MiB - 1) && !window.admits(MiB));

@@ -1,4 +1,4 @@
-// What tests of several shards share.
+// Helpers for client tests with several shards.
 import type { KeyValue } from '../../ts/client/key-value.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
@@ -8,7 +8,7 @@ export interface Sharded extends Bench<FakeCluster> {
   readonly text: KeyValue<string, string>;
 }
 
-/** A client that knows one shard, and a store with these entries that has been split at these keys since. */
+/** Writes `keys`, and then splits the fake cluster at `splitKeys`. The client's shard map still has a single shard. */
 export async function sharded(entries: readonly string[], ...splits: string[]): Promise<Sharded> {
   const b = benchOf(new FakeCluster());
   for (const key of entries) void b.kv.put(key, `v${key}`);
@@ -19,14 +19,17 @@ export async function sharded(entries: readonly string[], ...splits: string[]): 
   return { ...b, text: b.kv.as('utf8', 'utf8') };
 }
 
-/** Lets time pass until the call is settled. Promises that ask for the next frame have no turn of the clock. */
+/**
+ * Advances virtual time in small steps until `promise` settles. One large step would not be enough, because the clock
+ * does not wait for the promise callbacks that send the next request.
+ */
 export async function settled<T>({ clock }: Sharded, promise: Promise<T>): Promise<Watched<T>> {
   const call = watch(promise);
   for (let i = 0; i < 10_000 && call.state === 'pending'; i++) await clock.pass(1);
   return call;
 }
 
-/** Everything that a scan yields. */
+/** Collects all items of a scan. */
 export async function collected<T>(b: Sharded, items: AsyncIterable<T>): Promise<Watched<T[]>> {
   const all = async (): Promise<T[]> => {
     const found: T[] = [];
@@ -36,7 +39,7 @@ export async function collected<T>(b: Sharded, items: AsyncIterable<T>): Promise
   return await settled(b, all());
 }
 
-/** Frames of a kind that were sent, by group. */
+/** Returns the target group of each sent frame of the given kind. */
 export function groupsAsked({ link }: Sharded, kind: keyof typeof FRAME): number[] {
   return link.sent
     .map((frame) => readFrameHeader(frame))

@@ -1,8 +1,9 @@
-// Order and exactly once, whatever splits: random histories between a client and groups that part at any moment.
+// Randomized test of write ordering and exactly-once application while shards split.
 //
-// The network does what it does in exactly-once.test.ts: copies and answers are lost, copies come late, replicas refuse for certain or in
-// doubt. Besides, shards split all the time, and the node that tells the map may be behind. In the end every late copy is delivered. Then
-// the log of all groups together tells, for each key, in which order its writes were applied, and how often.
+// The faults are those of exactly-once.test.ts: lost requests and responses, delayed requests, and rejections with the
+// outcome "not applied" or "unknown". In addition, shards split continually, and the node may return a stale shard map.
+// At the end, all delayed requests are delivered. The combined log of all groups then shows, for each key, how often
+// and in which order its writes were applied.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -22,13 +23,16 @@ const SEEDS = consecutiveSeeds(100);
 const CERTAIN = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OVERLOADED'] as const;
 const DOUBTFUL = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as const;
 
-/** Written once, before anything else: a scan must show each of them, and once. */
+/** Keys that are written once at the start. Every scan must return each of them exactly once. */
 const PILLARS = ['a', 'c', 'e', 'g', 'i'];
 const KEYS = ['b0', 'b1', 'd0', 'd1', 'f0', 'f1', 'h0', 'h1', 'j0', 'j1'];
-/** The limit of a deletion tells which one it is: each part of it has what is left of the limit. */
+/**
+ * A deleteRange uses its write id times this step as its limit. The request to each shard carries the remaining limit,
+ * which still rounds up to the id.
+ */
 const LIMIT_STEP = 1_000_000;
 
-/** One write, and what it touches. */
+/** A write that the client issued, with a predicate for the keys that it affects. */
 interface Made {
   readonly id: number;
   readonly call: Watched<unknown>;
@@ -39,7 +43,7 @@ class History {
   readonly bench: Bench<FakeCluster>;
   readonly made: Made[] = [];
   readonly scans: Watched<unknown>[] = [];
-  /** Then pillars fall. */
+  /** Whether this run issues deleteRange calls, which may delete the static keys. */
   readonly #deletes: boolean;
   readonly random: () => number;
   readonly #late: Buffer[] = [];
@@ -65,13 +69,13 @@ class History {
     const forgetful = this.random() < 0.2;
     const trouble = this.random() < 0.3 ? 0 : this.random() * 0.4;
     link.fate = (frame) => {
-      if (this.random() >= trouble) return 'answer';
+      if (this.random() >= trouble) return 'respond';
       const isWide = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide';
       if (isWide && this.random() < 0.5)
-        return new EraftError('ERAFT_UNAVAILABLE', 'no keys', { shard: cluster.groupOf(this.pick(KEYS)) });
-      if (this.random() < 0.5) return this.pick(['lose answer', new EraftError(this.pick(CERTAIN), 'certainly not')]);
+        return new EraftError('ERAFT_UNAVAILABLE', 'injected error: cannot lock keys', { shard: cluster.groupOf(this.pick(KEYS)) });
+      if (this.random() < 0.5) return this.pick(['drop response', new EraftError(this.pick(CERTAIN), 'injected error: not applied')]);
       this.#late.push(frame);
-      return this.pick(['lose', new EraftError(this.pick(DOUBTFUL), 'in doubt')]);
+      return this.pick(['drop request', new EraftError(this.pick(DOUBTFUL), 'injected error: outcome unknown')]);
     };
     for (let step = 0; step < 120; step++) {
       for (let n = this.below(5); n > 0; n--) this.#write(this.made.length + 1);
@@ -84,23 +88,23 @@ class History {
       if (this.random() < 0.4 && !link.isUp) link.up();
       const dice = this.below(4);
       if (dice === 0)
-        await new Promise((resolve) => setImmediate(resolve)); // answers arrive, and the turn goes on
+        await new Promise((resolve) => setImmediate(resolve)); // Delivers responses without ending the turn.
       else await (dice === 1 ? clock.endTurn() : clock.pass(this.below(30)));
     }
-    link.fate = () => 'answer';
+    link.fate = () => 'respond';
     cluster.behind = 0;
     if (link.isUp) link.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
     link.up();
     const last = KEYS.map((key) => watch(kv.put(key, '')));
     await clock.pass(10_000);
     while (this.#late.length > 0) this.#deliverOne();
-    // The next page of a scan is asked for by a promise, which no turn of the clock waits for.
+    // A scan requests its next page from a promise callback, which the virtual clock does not wait for.
     for (let i = 0; i < 500 && this.scans.some(({ state }) => state === 'pending'); i++) await clock.pass(1);
-    for (const put of last) assert.equal(put.state, 'fulfilled', `a healed network serves again: ${String(put.error)}`);
+    for (const put of last) assert.equal(put.state, 'fulfilled', `writes must succeed after the network has healed: ${String(put.error)}`);
     assert.deepEqual(
       [this.scans.filter(({ state }) => state === 'pending').length, clock.alarms],
       [0, 0],
-      'nothing is left to do',
+      'no scan or timer may remain pending',
     );
   }
 
@@ -143,13 +147,13 @@ class History {
     const pages = text.scan({ reverse, limit: 100, pageBytes: 1 + this.below(60), timeoutMs: 60_000 }).pages();
     for await (const page of pages) found.push(...page.map((entry: Entry<string, string>) => entry.key));
     const sorted = [...new Set(found)].sort();
-    assert.deepEqual(found, reverse ? sorted.reverse() : sorted, 'in order, none twice');
+    assert.deepEqual(found, reverse ? sorted.reverse() : sorted, 'keys must be sorted and unique');
     for (const pillar of this.#deletes ? [] : PILLARS)
-      assert.ok(found.includes(pillar), `${pillar} is missing in ${found}`);
+      assert.ok(found.includes(pillar), `${pillar} is missing from ${found}`);
   }
 }
 
-/** Which write this is, as it tells itself. */
+/** Returns the write id that is encoded in an applied command. */
 function idOf({ kind, value, number }: Applied): number {
   return kind === COMMAND.deleteRange ? Math.ceil(number / LIMIT_STEP) : Number(value.slice(0, -1));
 }
@@ -167,16 +171,17 @@ function check(made: readonly Made[], applied: readonly Applied[]): void {
     const writes = appliedTo(key, applied);
     const ids = writes.map(idOf);
     const changes = writes.filter(({ changed }) => changed).map(idOf);
-    assert.equal(new Set(ids).size, ids.length, `each write to ${key} was applied once: ${ids}`);
-    // One that was given up with an unknown outcome may still happen, also behind those that were called after that.
+    assert.equal(new Set(ids).size, ids.length, `a write to ${key} was applied more than once: ${ids}`);
+    // A write that failed with an unknown outcome may still be applied after later writes, so only acknowledged writes
+    // must be in order.
     const kept = ids.filter((id) => made[id - 1]?.call.state === 'fulfilled');
     const inOrder = [...kept].sort((a, b) => a - b);
-    assert.deepEqual(kept, inOrder, `the writes to ${key} were applied in the order of their calls`);
+    assert.deepEqual(kept, inOrder, `the writes to ${key} must be applied in call order`);
     for (const { id, call, touches } of made) {
       if (!touches(key)) continue;
-      if (call.state === 'fulfilled') assert.ok(ids.includes(id), `write ${id} to ${key} was acknowledged`);
+      if (call.state === 'fulfilled') assert.ok(ids.includes(id), `write ${id} to ${key} was acknowledged but not applied`);
       else {
-        assert.equal(call.state, 'rejected', `write ${id} is pending for ever`);
+        assert.equal(call.state, 'rejected', `write ${id} never settled`);
         assert.ok(EraftError.is(call.error), String(call.error));
         assert.notEqual(call.error.code, 'ERAFT_NOT_HERE');
         if (call.error.outcome === 'not-applied')
@@ -187,7 +192,7 @@ function check(made: readonly Made[], applied: readonly Applied[]): void {
 }
 
 for (const seed of SEEDS) {
-  test(`writes to a key keep their order, and happen once, while shards split, seed ${seed}`, async () => {
+  test(`while shards split, writes to a key are applied once and in call order, seed ${seed}`, async () => {
     const history = new History(seed);
     await history.run();
     check(history.made, history.bench.model.applied);

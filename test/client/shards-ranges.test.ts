@@ -1,4 +1,4 @@
-// Scans and deletions that go from shard to shard.
+// Tests scans and range deletions that span several shards.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -24,7 +24,7 @@ function limitPages({ model }: Sharded, entries: number): void {
   for (const group of model.groups.values()) group.pageEntriesMax = entries;
 }
 
-test('a scan goes from shard to shard, in both directions, with limits and bounds', async () => {
+test('a scan across shards respects direction, limit and bounds', async () => {
   const b = await sharded(KEYS, ...SPLITS);
   assert.deepEqual(await keysOf(b), KEYS);
   assert.deepEqual(await keysOf(b, { reverse: true }), [...KEYS].reverse());
@@ -34,7 +34,7 @@ test('a scan goes from shard to shard, in both directions, with limits and bound
   assert.deepEqual(await keysOf(b, { gte: 'b', lt: 'm', reverse: true }), ['g', 'f', 'b']);
   b.link.sent.length = 0;
   assert.deepEqual(await keysOf(b, { prefix: 'm' }), ['m']);
-  assert.deepEqual(groupsAsked(b, 'scan'), [b.model.groupOf('m')], 'only who has a part of the range');
+  assert.deepEqual(groupsAsked(b, 'scan'), [b.model.groupOf('m')], 'only shards that overlap the range may be queried');
   const pages = await collected(b, b.text.scan({ gt: 'a' }).pages());
   assert.deepEqual(
     pages.value?.map((page) => page.map(({ key }) => key)),
@@ -43,7 +43,7 @@ test('a scan goes from shard to shard, in both directions, with limits and bound
 });
 
 for (const reverse of [false, true]) {
-  test(`a split between two pages loses and doubles nothing${reverse ? ', in reverse' : ''}`, async () => {
+  test(`a split between two pages neither skips nor repeats a key${reverse ? ', in reverse' : ''}`, async () => {
     const b = await sharded(KEYS);
     limitPages(b, 1);
     const found: string[] = [];
@@ -59,10 +59,10 @@ for (const reverse of [false, true]) {
   });
 }
 
-test('pages are never older than the one before, within a shard: revisions of different ones say nothing to each other', async () => {
+test('the minimum revision carries over between the pages of a shard, but not to the next shard', async () => {
   const b = await sharded(KEYS, 'm');
   limitPages(b, 2);
-  await settled(b, b.kv.get('z')); // the map
+  await settled(b, b.kv.get('z')); // Loads the shard map.
   b.link.sent.length = 0;
   await keysOf(b, { minRevision: 3, consistency: 'stale' });
   const asked = b.link.sent
@@ -71,7 +71,7 @@ test('pages are never older than the one before, within a shard: revisions of di
   assert.deepEqual(asked, [3, 9, 3, 9]);
 });
 
-test('a scan with a snapshot within one shard shows its moment though that splits', async () => {
+test('a snapshot scan within one shard keeps its snapshot when that shard splits', async () => {
   const b = await sharded(KEYS, 'm');
   limitPages(b, 1);
   const scan = b.text.scan({ lt: 'm', snapshot: true })[Symbol.asyncIterator]();
@@ -85,7 +85,7 @@ test('a scan with a snapshot within one shard shows its moment though that split
   );
 });
 
-test('a deletion goes from shard to shard, and returns the sum and the last revision', async () => {
+test('deleteRange across shards returns the total count and the last revision', async () => {
   for (const [o, left] of [
     [{ gte: '' }, ''],
     [{ gte: '', reverse: true }, ''],
@@ -103,9 +103,9 @@ test('a deletion goes from shard to shard, and returns the sum and the last revi
   }
 });
 
-test('writes to shards that a deletion has not reached wait for it, if they were called later', async () => {
+test('writes that are called after a deleteRange wait for it, even in shards that it has not reached', async () => {
   const b = await sharded(KEYS, ...SPLITS);
-  await settled(b, b.kv.get('z')); // the map
+  await settled(b, b.kv.get('z')); // Loads the shard map.
   const earlier = b.kv.put('n', 'old');
   const deletion = b.kv.deleteRange({ gt: 'a', limit: 100 });
   const later = ['b', 'n', 'v'].map((key) => b.kv.put(key, 'new'));
@@ -114,41 +114,43 @@ test('writes to shards that a deletion has not reached wait for it, if they were
   assert.deepEqual(await keysOf(b), ['a', 'b', 'n', 'v']);
 });
 
-test('what waits for a deletion keeps its place when its shard splits', async () => {
+test('writes that are queued after a deleteRange keep their order when their shard splits', async () => {
   const b = await sharded(KEYS, 'm');
-  await settled(b, b.kv.get('z')); // the map
-  b.link.fate = (frame) => (frame[0] === FRAME.write ? 'hold' : 'answer');
+  await settled(b, b.kv.get('z')); // Loads the shard map.
+  b.link.fate = (frame) => (frame[0] === FRAME.write ? 'hold' : 'respond');
   const first = watch(b.kv.deleteRange({ gt: 'a', lt: 'p' }));
-  const second = watch(b.kv.deleteRange({ gte: 't', lt: 'x' })); // in the shard that the first one goes to next
+  // This range is in the shard that the first deletion visits next.
+  const second = watch(b.kv.deleteRange({ gte: 't', lt: 'x' }));
   await b.clock.settle();
   b.model.split('r');
-  void watch(b.kv.get('t')); // will be told of the split, and have the map fetched
+  void watch(b.kv.get('t')); // This read gets a stale-route error, which refreshes the shard map.
   while (groupsAsked(b, 'shards').length < 2) await b.clock.endTurn().then(() => new Promise(setImmediate));
   await new Promise(setImmediate);
-  const put = watch(b.kv.put('u', 'new')); // its shard has nothing to do with the first one any more
-  b.link.fate = () => 'answer';
+  // After the split, the shard of this key no longer overlaps the first deletion.
+  const put = watch(b.kv.put('u', 'new'));
+  b.link.fate = () => 'respond';
   for (const frame of b.link.sent.filter((each) => each[0] === FRAME.write)) b.link.answerSoon(frame);
   await b.clock.pass(100);
   assert.deepEqual([first.value?.count, second.value?.count, put.state], [5, 2, 'fulfilled']);
   assert.deepEqual(await keysOf(b), ['a', 'u']);
 });
 
-test('a deletion that ends half-way says that it may have happened', async () => {
+test('a deleteRange that fails after deleting from some shards has an unknown outcome', async () => {
   const b = await sharded(KEYS, 'm');
-  await settled(b, b.kv.put('z', '')); // the map, and a session
+  await settled(b, b.kv.put('z', '')); // Loads the shard map and opens a session.
   const last = b.model.groupOf('m');
   b.link.fate = (frame) => {
     const isBatch = frame.readUInt32LE(4) === last && decodeBatchHead(frameBody(frame)).session > 0;
-    return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'answer';
+    return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const refused = await settled(b, b.kv.deleteRange({ gte: 'b' }));
   assert.deepEqual(told(refused), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
   assertMentions(String(refused.error), 3, 'too many');
   const nothing = await settled(b, b.kv.deleteRange({ gte: 'b' }));
-  assert.deepEqual(told(nothing), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had nothing left');
-  b.link.fate = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'answer');
+  assert.deepEqual(told(nothing), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had no keys left to delete');
+  b.link.fate = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond');
   const late = await settled(b, b.kv.deleteRange({ gte: '' }));
   assert.deepEqual(told(late), ['ERAFT_TIMEOUT', 'unknown', false]);
-  b.link.fate = () => 'answer';
-  assert.equal((await settled(b, b.kv.put('m', ''))).state, 'fulfilled', 'nothing waits for it any more');
+  b.link.fate = () => 'respond';
+  assert.equal((await settled(b, b.kv.put('m', ''))).state, 'fulfilled', 'the failed deletion must not block later writes');
 });

@@ -1,4 +1,4 @@
-// Several shards behind one client: writes and point reads, while keys move.
+// Tests writes and point reads of one client while shards split.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -7,15 +7,15 @@ import { TEST_LIMITS, watch } from './fake-link.js';
 import { told } from './outcome.js';
 import { groupsAsked, settled, sharded } from './sharded.js';
 
-const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no majority');
+const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no quorum');
 
-test('a client of one shard never asks for the map', async () => {
+test('a client of a single shard never requests the shard map', async () => {
   const b = await sharded([]);
   await settled(b, Promise.all([b.kv.put('a', '1'), b.kv.get('a'), b.kv.deleteRange({ gte: '' })]));
   assert.deepEqual(groupsAsked(b, 'shards'), []);
 });
 
-test('writes and reads find their shard, and go there at once from then on', async () => {
+test('after the first stale route, writes and reads go directly to their shard', async () => {
   const b = await sharded([], 'm');
   const put = await settled(b, Promise.all([b.kv.put('a', '1'), b.kv.put('z', '2')]));
   assert.equal(put.state, 'fulfilled', String(put.error));
@@ -30,9 +30,9 @@ test('writes and reads find their shard, and go there at once from then on', asy
   assert.deepEqual(groupsAsked(b, 'shards'), []);
 });
 
-test('what is not here moves with all behind it, in new sessions: late copies of the old numbers do nothing', async () => {
+test('a misrouted batch and all later ones move to new sessions, and their delayed duplicates have no effect', async () => {
   const b = await sharded([], 'm');
-  await settled(b, b.kv.put('first', '')); // the map, and a session
+  await settled(b, b.kv.put('first', '')); // Loads the shard map and opens a session.
   b.link.fate = () => 'hold';
   b.link.sent.length = 0;
   const calls = ['a', 'k', 'b'].map((key) => {
@@ -44,21 +44,21 @@ test('what is not here moves with all behind it, in new sessions: late copies of
   assert.equal(copies.length, 3);
   b.model.split('f');
   b.model.applied.length = 0;
-  b.link.fate = () => 'answer';
-  for (const copy of copies.slice(0, 2)) b.link.answerSoon(copy); // that of 'b' is on its way for long
+  b.link.fate = () => 'respond';
+  for (const copy of copies.slice(0, 2)) b.link.answerSoon(copy); // The batch for 'b' is delayed.
   await b.clock.pass(100);
   for (const call of calls) assert.equal(call.state, 'fulfilled');
   for (const copy of copies) b.model.handle(copy);
   assert.deepEqual(b.model.applied.map(({ key }) => key).sort(), ['a', 'b', 'k']);
 });
 
-test('a write that was applied before its key left is answered where it was applied', async () => {
+test('a write that was applied before a split gets its result from the parent shard', async () => {
   const b = await sharded(['first']);
-  b.link.fate = () => 'lose answer';
+  b.link.fate = () => 'drop response';
   const lost = watch(b.kv.increment('z', 5));
   await b.clock.settle();
   b.model.split('m');
-  b.link.fate = () => 'answer';
+  b.link.fate = () => 'respond';
   b.link.down(UNAVAILABLE);
   const next = watch(b.kv.increment('z', 1));
   b.link.up();
@@ -67,18 +67,18 @@ test('a write that was applied before its key left is answered where it was appl
   assert.equal(b.model.applied.length, 2);
 });
 
-test('the next write to a key goes to its new group when the earlier ones are answered, those to others at once', async () => {
+test('after a split, a write waits for earlier writes to the same key, but writes to other shards do not', async () => {
   const b = await sharded([], 'm');
   await settled(b, Promise.all([b.kv.put('a', ''), b.kv.put('m', '')]));
-  b.link.fate = (frame) => (frame[0] === FRAME.write ? 'hold' : 'answer');
+  b.link.fate = (frame) => (frame[0] === FRAME.write ? 'hold' : 'respond');
   const earlier = watch(b.text.append('z', '1'));
   await b.clock.settle();
   const held = b.link.sent.at(-1);
   assert.ok(held);
-  b.model.handle(held); // applied, and the answer is on its way
+  b.model.handle(held); // The write is applied, but its response is delayed.
   b.model.split('t');
-  b.link.fate = () => 'answer';
-  assert.equal((await settled(b, b.text.get('z'))).value, '1'); // tells the client of the split
+  b.link.fate = () => 'respond';
+  assert.equal((await settled(b, b.text.get('z'))).value, '1'); // This read makes the client discover the split.
   const later = watch(b.text.append('z', '2'));
   const other = watch(b.kv.put('a', ''));
   await b.clock.pass(100);
@@ -88,7 +88,7 @@ test('the next write to a key goes to its new group when the earlier ones are an
   assert.deepEqual([earlier.value?.length, later.value?.length], [1, 2]);
 });
 
-test('a map that is out of date is asked for again, ever more slowly, until the time of the call is up', async () => {
+test('a stale shard map is requested again with backoff until the call times out', async () => {
   const b = await sharded(['z'], 'm');
   b.model.behind = 9;
   const put = watch(b.kv.put('z', '', { timeoutMs: 2_000 }));
@@ -100,17 +100,17 @@ test('a map that is out of date is asked for again, ever more slowly, until the 
   assert.deepEqual(told(get), ['ERAFT_READ_TIMEOUT', undefined, true]);
   const asked = groupsAsked(b, 'shards').length;
   assert.ok(asked > 4 && asked < 20, `${asked} times`);
-  assert.equal(b.clock.alarms, 0, 'nobody waits, and nobody asks');
+  assert.equal(b.clock.alarms, 0, 'shard map requests must stop when no call is waiting');
   b.model.behind = 0;
   assert.equal((await settled(b, b.text.get('z'))).value, 'vz');
   assert.equal((await settled(b, b.kv.put('z', ''))).state, 'fulfilled');
 });
 
-test('a group without a majority holds up none of the others', async () => {
+test('a group without a quorum does not block requests to other groups', async () => {
   const b = await sharded([], 'm');
   await settled(b, Promise.all([b.kv.put('a', ''), b.kv.put('z', '')]));
   const stuck = b.model.groupOf('z');
-  b.link.fate = (frame) => (frame.readUInt32LE(4) === stuck ? 'hold' : 'answer');
+  b.link.fate = (frame) => (frame.readUInt32LE(4) === stuck ? 'hold' : 'respond');
   for (let i = 0; i < 20; i++) {
     void watch(b.kv.put('z', ''));
     void watch(b.kv.get('z'));
@@ -121,26 +121,26 @@ test('a group without a majority holds up none of the others', async () => {
   assert.deepEqual([put.state, get.state], ['fulfilled', 'fulfilled']);
 });
 
-test('sessions of groups that are not written to any more are let go of', async () => {
+test('the sessions of idle groups are dropped when there are too many', async () => {
   const names = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
   const b = await sharded([], ...names);
   const all = await settled(b, Promise.all(names.map((name) => b.kv.put(name, '', { timeoutMs: 60_000 }))));
   assert.equal(all.state, 'fulfilled', String(all.error));
   b.link.sent.length = 0;
   await settled(b, b.kv.put('k0000', ''));
-  assert.equal(groupsAsked(b, 'write').length, 2, 'registers again');
+  assert.equal(groupsAsked(b, 'write').length, 2, 'the client must register a new session');
   b.link.sent.length = 0;
   await settled(b, b.kv.put('k0000', ''));
   assert.equal(groupsAsked(b, 'write').length, 1);
 });
 
-test('a read that its caller has given up leaves its place on the connection to one of another shard', async () => {
+test('a read that times out releases its in-flight slot to a read for another shard', async () => {
   const b = await sharded(['a', 'z'], 'm');
-  await settled(b, Promise.all([b.kv.get('a'), b.kv.get('z')])); // it knows both shards
+  await settled(b, Promise.all([b.kv.get('a'), b.kv.get('z')])); // Loads both shards into the shard map.
   b.link.down(UNAVAILABLE);
   b.link.up({ ...TEST_LIMITS, inflightBatchesMax: 1 });
   const left = b.model.groupOf('a');
-  b.link.fate = (frame) => (readFrameHeader(frame).group === left ? UNAVAILABLE : 'answer');
+  b.link.fate = (frame) => (readFrameHeader(frame).group === left ? UNAVAILABLE : 'respond');
   const refused = watch(b.kv.get('a', { timeoutMs: 100 }));
   await b.clock.endTurn();
   const other = watch(b.text.get('z', { timeoutMs: 60_000 }));

@@ -1,4 +1,5 @@
-// Which node a client sends its frames to when shards are led by several, in virtual time and without sockets.
+// Tests which node receives a client's frames when shards have different leaders. Runs in virtual time, without
+// sockets.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -17,7 +18,10 @@ const SHARD = 7;
 
 const leaderAt = (id: number): Leader => ({ id, address: `node:${id}` });
 
-/** A client of node 1. Frames that were sent since the last look, as node and request; and requests that it was told to be lost. */
+/**
+ * Creates a transport that is connected to node 1. `send` sends one request and returns the frames that went out, as
+ * `node:request`. `lost` collects the ids of requests that the transport reported as lost.
+ */
 async function connected() {
   const clock = new VirtualClock();
   const sockets = new Map<number, WebSocketEvents>();
@@ -57,7 +61,7 @@ async function connected() {
 
 const written = (request: number): Uint8Array => frameOf(FRAME.written, SHARD, request, 0, NO_BYTES);
 
-test('writes and reads go straight to who leads their shard, as soon as it is connected; everything else stays', async () => {
+test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
   const { clock, link, send } = await connected();
   assert.deepEqual(send(1), ['1:1']);
   link.lead(SHARD, leaderAt(2));
@@ -72,7 +76,7 @@ test('writes and reads go straight to who leads their shard, as soon as it is co
   link.close();
 });
 
-test('when a shortcut breaks, what it had not answered is lost, and more goes the usual way until it is there again', async () => {
+test('when a leader connection breaks, its pending requests are lost and the main connection is used until it is back', async () => {
   const { clock, link, sockets, lost, send, answer } = await connected();
   link.lead(SHARD, leaderAt(2));
   send(1);
@@ -87,13 +91,13 @@ test('when a shortcut breaks, what it had not answered is lost, and more goes th
   link.close();
 });
 
-test('who refuses a request may be the wrong one to ask: others are asked for a while', async () => {
+test('after a leader connection returns an error, the main connection is used for a while', async () => {
   const { clock, link, frames, send, answer } = await connected();
   link.lead(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   send(2);
-  answer(2, encodeError(new EraftError('ERAFT_UNAVAILABLE', 'no majority'), SHARD, 2));
+  answer(2, encodeError(new EraftError('ERAFT_UNAVAILABLE', 'no quorum'), SHARD, 2));
   assert.deepEqual(frames, [FRAME.error]);
   assert.deepEqual(send(3), ['1:3']);
   await clock.pass(1_000);
@@ -101,7 +105,7 @@ test('who refuses a request may be the wrong one to ask: others are asked for a 
   link.close();
 });
 
-test('a shortcut says nothing of who leads the cluster; and one to a node that was removed ends', async () => {
+test('a leader connection ignores leader announcements, but closes if its node was removed', async () => {
   const { clock, link, lost, frames, send, answer } = await connected();
   link.lead(SHARD, leaderAt(2));
   send(1);
@@ -115,7 +119,7 @@ test('a shortcut says nothing of who leads the cluster; and one to a node that w
   link.close();
 });
 
-test('a shortcut that nobody uses is closed', async () => {
+test('an idle leader connection is closed, and reopened on demand', async () => {
   const { clock, link, sockets, send, answer } = await connected();
   link.lead(SHARD, leaderAt(2));
   send(1);
@@ -130,7 +134,7 @@ test('a shortcut that nobody uses is closed', async () => {
   link.close();
 });
 
-test('who refuses a request as it does not lead is asked no more, until somebody says that it does', async () => {
+test('after ERAFT_NOT_LEADER, a node gets no requests for the shard until it is reported as leader again', async () => {
   const { clock, link, send, answer } = await connected();
   link.lead(SHARD, leaderAt(2));
   send(1);

@@ -1,4 +1,5 @@
-// The types are part of the interface: this file has to compile, and its @ts-expect-error lines must be errors.
+// Compile-time tests of the public types. This file must compile, and each line that is marked as an expected error
+// must fail to type-check.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, Condition, Decision, Entry, KeyValue, Operation, Written } from '../../ts/client.js';
@@ -8,7 +9,7 @@ type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 
 
 function same<A, B>(_: Same<A, B>): void {}
 
-/** Never called. */
+/** This function is only type-checked, and never called. */
 export async function uses(kv: KeyValue, client: Client): Promise<void> {
   const bytes = await kv.get('k');
   same<typeof bytes, Raw | undefined>(true);
@@ -46,26 +47,26 @@ export async function uses(kv: KeyValue, client: Client): Promise<void> {
   const anywhere: KeyValue = client;
   await using _closed: KeyValue<string, string> = anywhere.as('utf8', 'utf8');
 
-  // @ts-expect-error keys are text or bytes
+  // @ts-expect-error a key must be a string or bytes
   await kv.get(5);
-  // @ts-expect-error a value is needed
+  // @ts-expect-error the value is required
   await kv.put('k');
-  // @ts-expect-error there is no such consistency
+  // @ts-expect-error unknown consistency level
   await kv.get('k', { consistency: 'eventual' });
-  // @ts-expect-error a condition tests something
+  // @ts-expect-error a condition needs `exists`, `value` or `revision`
   await kv.compareAndSwap({ key: 'k' }, 'v');
-  // @ts-expect-error an increment says by how much
+  // @ts-expect-error an increment operation requires `by`
   await kv.transact([{ increment: 'k' }]);
-  // @ts-expect-error deleteRange has no pages
+  // @ts-expect-error deleteRange has no `pageBytes` option
   await kv.deleteRange({ pageBytes: 1 });
-  // @ts-expect-error there is no such encoding
+  // @ts-expect-error unknown encoding
   kv.as('latin1', 'utf8');
-  // @ts-expect-error there is no event 'error'
+  // @ts-expect-error the client has no 'error' event
   client.on('error', () => undefined);
-  // @ts-expect-error entries are for reading
+  // @ts-expect-error entries are read-only
   if (entry) entry.revision = 5;
 }
 
-test('the types compile', () => {
+test('the public types accept valid uses and reject invalid ones', () => {
   assert.equal(typeof uses, 'function');
 });

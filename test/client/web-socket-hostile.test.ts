@@ -1,4 +1,5 @@
-// The WebSocket client and servers that refuse, break the protocol, do not read, or never go.
+// Tests the WebSocket client against servers that reject the handshake, violate the protocol, stop reading or never
+// close.
 import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
@@ -10,32 +11,32 @@ const assertGolden = goldenFile(import.meta.url);
 afterEach(closeAll);
 
 const REFUSALS: readonly [name: string, answer: (request: string) => string][] = [
-  ['another status', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
+  ['status 404', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
   ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n'],
-  ['no HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n'],
-  ['an older HTTP', (request) => upgrade(request).replace('1.1', '1.0')],
-  ['no end', () => `HTTP/1.1 101 Switching Protocols\r\n${'x: y\r\n'.repeat(4_000)}`],
-  ['no upgrade', (request) => upgrade(request).replace('Upgrade: websocket\r\n', '')],
-  ['another upgrade', (request) => upgrade(request).replace(': websocket', ': h2c')],
-  ['no connection', (request) => upgrade(request).replace('Connection: Upgrade\r\n', '')],
-  ['the key of another', () => upgrade('Sec-WebSocket-Key: AAAA')],
+  ['not HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n'],
+  ['HTTP 1.0', (request) => upgrade(request).replace('1.1', '1.0')],
+  ['oversized headers', () => `HTTP/1.1 101 Switching Protocols\r\n${'x: y\r\n'.repeat(4_000)}`],
+  ['missing Upgrade header', (request) => upgrade(request).replace('Upgrade: websocket\r\n', '')],
+  ['wrong Upgrade header', (request) => upgrade(request).replace(': websocket', ': h2c')],
+  ['missing Connection header', (request) => upgrade(request).replace('Connection: Upgrade\r\n', '')],
+  ['wrong accept key', () => upgrade('Sec-WebSocket-Key: AAAA')],
   ['compression', (request) => upgrade(request, 'Sec-WebSocket-Extensions: permessage-deflate\r\n')],
   ['a subprotocol', (request) => upgrade(request, 'Sec-WebSocket-Protocol: chat\r\n')],
 ];
 
 for (const [name, answer] of REFUSALS) {
-  test(`no WebSocket there: ${name}`, async () => {
+  test(`an invalid handshake response fails the connection: ${name}`, async () => {
     const raw = await rawServer((socket, request) => socket.write(answer(request)));
     const dialled = dial(raw.address);
-    await until('the end', () => dialled.gone.length === 1);
+    await until('the connection to close', () => dialled.gone.length === 1);
     assertGolden(`handshake: ${name}`, dialled.gone[0] ?? '');
     assert.equal(dialled.opened, false);
     dialled.client.terminate();
-    await until('the client has left', () => raw.ended);
+    await until('the client to disconnect', () => raw.ended);
   });
 }
 
-test('a client that finds no WebSocket says so', async () => {
+test('connecting to a plain HTTP server fails with its status code', async () => {
   const raw = await rawServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
   await assert.rejects(Client.connect(raw.address, { timeoutMs: 200 }), {
     code: 'ERAFT_UNAVAILABLE',
@@ -43,7 +44,7 @@ test('a client that finds no WebSocket says so', async () => {
   });
 });
 
-test('an answer in pieces, with the first frame behind it', async () => {
+test('a handshake response and a first frame are parsed when they arrive byte by byte', async () => {
   const raw = await rawServer(async (socket, request) => {
     const bytes = Buffer.concat([
       Buffer.from(
@@ -65,29 +66,29 @@ test('an answer in pieces, with the first frame behind it', async () => {
 
 const HOSTILE: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002],
-  ['sends more than may be', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
-  ['compresses unasked', Buffer.of(0xc2, 1, 0), 1002],
-  ['sends a frame of unknown kind', Buffer.of(0x8f, 0), 1002],
-  ['continues nothing', Buffer.of(0x80, 0), 1002],
-  ['leaves with no code that there is', Buffer.of(0x88, 2, 0, 1), 1002],
+  ['sends an oversized frame', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
+  ['uses compression that was not negotiated', Buffer.of(0xc2, 1, 0), 1002],
+  ['sends an unknown opcode', Buffer.of(0x8f, 0), 1002],
+  ['sends an unexpected continuation', Buffer.of(0x80, 0), 1002],
+  ['closes with an invalid code', Buffer.of(0x88, 2, 0, 1), 1002],
 ];
 
 for (const [name, bytes, code] of HOSTILE) {
-  test(`a server that ${name} is told so, and left`, async () => {
+  test(`a server that ${name} gets a close frame and is disconnected`, async () => {
     const raw = await rawServer((socket, request) => {
       socket.write(upgrade(request));
       socket.write(Buffer.concat([Buffer.of(0x82, 1, 9), bytes, Buffer.of(0x82, 1, 10)]));
     });
     const { gone, messages } = dial(raw.address);
-    await until('the end', () => gone.length === 1 && raw.ended);
+    await until('the connection to close', () => gone.length === 1 && raw.ended);
     assertGolden(`server ${name}`, gone[0] ?? '');
-    assert.deepEqual(messages, [{ bytes: Buffer.of(9), binary: true }], 'what came before, and nothing after it');
+    assert.deepEqual(messages, [{ bytes: Buffer.of(9), binary: true }], 'only messages before the invalid frame may be delivered');
     const last = raw.received.subarray(-8);
-    assert.deepEqual(last, Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff), 'a masked close frame');
+    assert.deepEqual(last, Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff), 'the client must send a masked close frame');
   });
 }
 
-test('a server that does not read: nothing that waits is overwritten, and its pings are not hoarded', async () => {
+test('if the server stops reading, queued messages stay intact and pongs do not accumulate', async () => {
   const raw = await rawServer((socket, request) => {
     socket.pause();
     socket.write(upgrade(request));
@@ -118,26 +119,26 @@ test('a server that does not read: nothing that waits is overwritten, and its pi
   );
   const request = raw.received.indexOf('\r\n\r\n') + 4;
   assert.equal(before, request);
-  await until('all of it', () => raw.received.length >= request + expected.length);
+  await until('all queued messages', () => raw.received.length >= request + expected.length);
   assert.ok(raw.received.subarray(request, request + expected.length).equals(expected));
   await new Promise((resolve) => setTimeout(resolve, 20));
   assert.equal(raw.received.length, request + expected.length);
 });
 
-test('a server that hangs up without a word', async () => {
+test('a disconnect without a close frame is reported once', async () => {
   const raw = await rawServer((socket, request) => socket.end(upgrade(request)));
   const { gone } = dial(raw.address);
-  await until('the end', () => gone.length > 0);
+  await until('the connection to close', () => gone.length > 0);
   assert.equal(gone.length, 1);
   assertGolden('server hangs up', gone[0] ?? '');
 });
 
-test('a server that never leaves is left all the same', async () => {
+test('close() destroys the socket if the server never closes its side', async () => {
   const raw = await rawServer((socket, request) => socket.write(upgrade(request)), true);
   const { client } = await dialOpen(raw.address);
   client.close();
-  // What is sent to nobody comes back as a reset.
+  // Writing to a destroyed socket causes a reset, which is how the server notices the disconnect.
   const talk = setInterval(() => raw.socket?.write('\x89\x00', 'latin1'), 10);
   closeLater(() => clearInterval(talk));
-  await until('the end', () => raw.ended);
+  await until('the connection to close', () => raw.ended);
 });

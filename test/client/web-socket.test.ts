@@ -1,4 +1,4 @@
-// The WebSocket client over real sockets, with ws and uWebSockets.js at the other end.
+// Tests the WebSocket client over real sockets, against ws and uWebSockets.js servers.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, Socket } from 'node:net';
@@ -10,7 +10,7 @@ import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, until } from '
 
 afterEach(closeAll);
 
-/** What both peers can do. `pong` counts answers to pings. */
+/** An echo server. `pings` and `pongs` count the control frames that it has received. */
 interface Echo {
   readonly port: number;
   readonly closed: number[];
@@ -51,7 +51,7 @@ async function wsEcho(): Promise<Echo> {
   return echo;
 }
 
-/** What the server has no use for. */
+/** Adds `ping`, which `UwsSocket` omits because eraft's server does not use it. */
 interface Pinging extends UwsSocket<unknown> {
   ping(message: string): number;
 }
@@ -97,7 +97,7 @@ const PEERS = { ws: wsEcho, 'uWebSockets.js': uwsEcho };
 
 for (const [name, listen] of Object.entries(PEERS)) {
   describe(`with ${name}`, () => {
-    test('messages of all sizes come back, in order', async () => {
+    test('messages of all sizes are echoed in order', async () => {
       const echo = await listen();
       const { client, messages, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       const sizes = [0, 1, 125, 126, 127, 65_520, 65_535, 65_536, 65_537, 3, 1024 * 1024, 5, MESSAGE_BYTES_MAX, 0];
@@ -110,14 +110,14 @@ for (const [name, listen] of Object.entries(PEERS)) {
       }
     });
 
-    test('many small ones, over many turns', async () => {
+    test('many small messages sent over many turns are echoed intact', async () => {
       const echo = await listen();
       const { client, messages, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       const scratch = Buffer.alloc(40);
       for (let i = 0; i < 20_000; i++) {
         scratch.fill(i);
         scratch.writeUInt32LE(i);
-        client.send(scratch); // and is overwritten at once
+        client.send(scratch); // The next iteration overwrites this buffer.
         if (i % 100 === 0) await new Promise((resolve) => setImmediate(resolve));
       }
       await until('all echoes', () => messages.length === 20_000 || gone.length > 0);
@@ -127,45 +127,45 @@ for (const [name, listen] of Object.entries(PEERS)) {
       }
     });
 
-    test('pings go both ways', async () => {
+    test('the client responds to pings and receives pongs', async () => {
       const echo = await listen();
       const dialled = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.pingAll();
       await until('a pong', () => echo.pongs === 1);
       assert.equal(dialled.heard, 1);
       dialled.client.ping();
-      await until('a pong here', () => dialled.heard === 2);
+      await until('a pong at the client', () => dialled.heard === 2);
       assert.equal(echo.pinged, 1);
     });
 
-    test('it is told why the other side leaves', async () => {
+    test('when the server closes, the client reports the close code', async () => {
       const echo = await listen();
       const { gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.leave(1001);
-      await until('the end', () => gone.length === 1);
+      await until('the connection to close', () => gone.length === 1);
       assertMentions(gone[0], 1001);
-      await until('the echo of the code', () => echo.closed.length === 1);
+      await until('the close frame of the client', () => echo.closed.length === 1);
     });
 
-    test('it says goodbye, and nothing is said of it here', async () => {
+    test('close() sends code 1000 and emits no local close event', async () => {
       const echo = await listen();
       const { client, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.send(Buffer.from('the last word'));
       client.close();
-      await until('the goodbye', () => echo.closed.length === 1);
+      await until('the close frame', () => echo.closed.length === 1);
       assert.deepEqual(echo.closed, [1000]);
       assert.deepEqual(gone, []);
     });
 
-    test('it leaves without a word', async () => {
+    test('terminate() disconnects without a close frame', async () => {
       const echo = await listen();
       const { client, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.terminate();
-      await until('the end', () => echo.closed.length === 1);
+      await until('the connection to close', () => echo.closed.length === 1);
       assert.deepEqual([echo.closed, gone], [[1006], []]);
     });
 
-    test('a name with several addresses', async () => {
+    test('the client connects to a host name with several addresses', async () => {
       const echo = await listen();
       const { client, messages } = await dialOpen(`localhost:${echo.port}`);
       client.send(Buffer.from('hello'));
@@ -174,7 +174,7 @@ for (const [name, listen] of Object.entries(PEERS)) {
   });
 }
 
-test('ws divides a message: it comes whole', async () => {
+test('a fragmented message is delivered whole', async () => {
   const server = new WebSocketServer({ host: '127.0.0.1', port: 0, perMessageDeflate: false });
   closeLater(() => new Promise((resolve) => server.close(resolve)));
   server.on('connection', (socket) => {
@@ -197,7 +197,7 @@ test('ws divides a message: it comes whole', async () => {
   assert.equal(dialled.heard, 1);
 });
 
-test('messages of one moment leave in one write', async (t) => {
+test('messages that are sent synchronously share one socket write', async (t) => {
   const echo = await wsEcho();
   const { client, messages } = await dialOpen(`127.0.0.1:${echo.port}`);
   const write = t.mock.method(Socket.prototype, 'write');

@@ -1,4 +1,5 @@
-// What the tests of the WebSocket client share: a client that notes what it is told, and servers that say anything.
+// Helpers for the WebSocket client tests: a client that records its events, and a TCP server that sends arbitrary
+// bytes.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -10,7 +11,7 @@ export const PATH = '/v1/ws';
 
 const open: (() => unknown)[] = [];
 
-/** For `afterEach`. */
+/** Runs the registered cleanups in reverse order. Pass it to `afterEach`. */
 export async function closeAll(): Promise<void> {
   for (const close of open.splice(0).reverse()) await close();
 }
@@ -19,10 +20,10 @@ export function closeLater(close: () => unknown): void {
   open.push(close);
 }
 
-/** Waits for what may take a moment. */
+/** Polls until `condition` is true. Fails after 60 seconds. */
 export async function until(what: string, holds: () => boolean): Promise<void> {
   for (const started = Date.now(); !holds(); ) {
-    assert.ok(Date.now() - started < 60_000, `in vain: ${what}`);
+    assert.ok(Date.now() - started < 60_000, `timed out waiting for: ${what}`);
     await new Promise((resolve) => setTimeout(resolve, 2));
   }
 }
@@ -76,15 +77,17 @@ export function upgrade(request: string, extra = ''): string {
 
 export interface Raw {
   readonly address: string;
-  /** What came, the request included, and whether the client has left. */
+  /** All bytes received from the client, including the HTTP request. */
   received: Buffer;
   ended: boolean;
   socket: Socket | undefined;
 }
 
 /**
- * @param answer - called with the whole request
- * @param allowHalfOpen - it does not leave when the client does
+ * Starts a TCP server for one client.
+ *
+ * @param respond - Called once the complete HTTP request has arrived.
+ * @param allowHalfOpen - Keeps the server's side of the connection open when the client closes its side.
  */
 export async function rawServer(
   answer: (socket: Socket, request: string) => void,

@@ -1,4 +1,4 @@
-// What the write methods put into the log, and what they make of its answers.
+// Tests how the write methods encode their commands into batches, and how they decode the results.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -10,10 +10,10 @@ import { bench, watch } from './fake-link.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('the writes of one turn are one batch, behind the registration of a session', async () => {
+test('the writes of one turn are sent as one batch, after the session is registered', async () => {
   const { kv, link, clock } = bench();
   const puts = [kv.put('a', '1'), kv.put(new Uint8Array([0, 255]), ''), kv.delete('a')];
-  assert.equal(link.sent.length, 0, 'nothing leaves before the turn ends');
+  assert.equal(link.sent.length, 0, 'no frame may be sent before the turn ends');
   await clock.settle();
   assert.deepEqual(
     (await Promise.all(puts)).map((w) => w.revision),
@@ -26,7 +26,7 @@ test('the writes of one turn are one batch, behind the registration of a session
   assert.deepEqual(decodeBatchHead(batch), { session: 1, sequence: 1, acknowledged: 0, headers: 3 });
 });
 
-test('later batches count on and acknowledge what was answered', async () => {
+test('each batch has the next sequence number and acknowledges the responses received so far', async () => {
   const { kv, link, clock } = bench();
   for (let i = 0; i < 3; i++) {
     void kv.put('k', String(i));
@@ -37,7 +37,7 @@ test('later batches count on and acknowledge what was answered', async () => {
   assert.deepEqual(decodeBatchHead(frameBody(last)), { session: 1, sequence: 3, acknowledged: 2, headers: 1 });
 });
 
-test('every kind of write returns what it should', async () => {
+test('each write method returns its revision and its own result fields', async () => {
   const { kv, clock } = bench();
   const text = kv.as('utf8', 'utf8');
   const all = Promise.all([
@@ -65,7 +65,7 @@ test('every kind of write returns what it should', async () => {
   ]);
 });
 
-test('a failed condition is an answer that carries the current entry', async () => {
+test('a failed condition resolves with ok: false and the current entry', async () => {
   const { kv, clock } = bench();
   const text = kv.as('utf8', 'utf8');
   void kv.put('k', 'old');
@@ -104,7 +104,7 @@ test('a failed condition is an answer that carries the current entry', async () 
   ]);
 });
 
-test('a command that cannot do its work rejects, and its neighbours do not notice', async () => {
+test('a failing command rejects without affecting the other commands of its batch', async () => {
   const { kv, clock } = bench();
   void kv.put('k', 'text');
   await clock.settle();
@@ -126,7 +126,7 @@ test('a command that cannot do its work rejects, and its neighbours do not notic
   assert.deepEqual(good.value, { revision: 6 });
 });
 
-test('bytes are copied before the call returns', async () => {
+test('modifying a key or value buffer after the call does not affect the request', async () => {
   const { kv, clock, model } = bench();
   const key = new Uint8Array([107]);
   const value = new Uint8Array([1, 2, 3]);
@@ -147,7 +147,7 @@ test('bytes are copied before the call returns', async () => {
   assert.equal(entry?.key[0], 107);
 });
 
-test('a turn that is too much for one batch makes several, in order', async () => {
+test('writes of one turn that exceed the batch size are split into several batches, in order', async () => {
   const { kv, link, clock, model } = bench();
   const value = new Uint8Array(900_000);
   const puts = Array.from({ length: 5 }, (_, i) => kv.put(`k${i}`, value));
@@ -164,7 +164,7 @@ test('a turn that is too much for one batch makes several, in order', async () =
   for (const frame of link.sent) assert.ok(frame.length <= LIMITS.batchBytesMax + 16);
 });
 
-test('a batch holds no more commands than the other side takes', async () => {
+test('a batch never exceeds the command limit of the server', async () => {
   const { kv, link, clock } = bench();
   link.up({ ...link.limits, batchCommandsMax: 3 });
   const puts = Array.from({ length: 7 }, (_, i) => kv.put(`k${i}`, ''));
@@ -178,7 +178,7 @@ test('a batch holds no more commands than the other side takes', async () => {
   assert.equal((tooMany.error as { code: string }).code, 'ERAFT_BATCH_TOO_LARGE');
 });
 
-test('a batch deletes no more ranges than one may', async () => {
+test('a batch holds at most 16 deleteRange commands', async () => {
   const { kv, clock, link } = bench();
   const all = Promise.all(Array.from({ length: 40 }, (_, i) => kv.deleteRange({ prefix: `p${i}-` })));
   await clock.settle();
@@ -187,7 +187,7 @@ test('a batch deletes no more ranges than one may', async () => {
   assert.deepEqual(heads, [16, 16, 8]);
 });
 
-test('while the window is full, calls gather', async () => {
+test('while the send window is full, new writes are merged into one batch', async () => {
   const { kv, link, clock, model } = bench();
   void kv.put('first', '');
   await clock.settle();
@@ -197,18 +197,18 @@ test('while the window is full, calls gather', async () => {
     puts.push(kv.put(`k${i}`, ''));
     await clock.settle();
   }
-  assert.equal(link.sent.length, 2 + 8, 'eight in flight');
-  link.fate = () => 'answer';
+  assert.equal(link.sent.length, 2 + 8, 'eight batches must be in flight');
+  link.fate = () => 'respond';
   for (const frame of link.sent.slice(2)) link.answerSoon(frame);
   await clock.settle();
   await Promise.all(puts);
   const last = link.sent.at(-1);
   assert.ok(last);
-  assert.equal(decodeCommands(frameBody(last)).length, 12, 'the rest in one batch');
+  assert.equal(decodeCommands(frameBody(last)).length, 12, 'the remaining writes must share one batch');
   assert.equal(model.applied.length, 21);
 });
 
-test('numbers cross as two halves, also negative and beyond 2^32', async () => {
+test('negative numbers and numbers above 2^32 are encoded exactly', async () => {
   const { kv, link, clock } = bench();
   const numbers = [0, 1, -1, 2 ** 32, -(2 ** 32) - 7, Number.MAX_SAFE_INTEGER, -Number.MAX_SAFE_INTEGER];
   for (const by of numbers) void watch(kv.increment(`n${by}`, by));
@@ -223,7 +223,7 @@ test('numbers cross as two halves, also negative and beyond 2^32', async () => {
   );
 });
 
-test('a deletion without a range, or with one that may be a slip, is refused', async () => {
+test('deleteRange rejects a missing, empty or misspelled range with a TypeError', async () => {
   const { kv, link, clock } = bench();
   const slips = [
     {},
@@ -242,7 +242,7 @@ test('a deletion without a range, or with one that may be a slip, is refused', a
   assert.equal(link.sent.length, 0);
 });
 
-test('a range to delete is sent as first and end', async () => {
+test('deleteRange encodes its bounds as an inclusive first key and an exclusive end', async () => {
   const { kv, link, clock } = bench();
   void kv.deleteRange({ gt: 'a', lte: 'b', limit: 3, reverse: true });
   void kv.deleteRange({ gte: '' });

@@ -13,7 +13,7 @@ async function withCluster(
   try {
     await body(cluster);
   } catch (error) {
-    for (const id of cluster.ids) process.stderr.write(`--- replica ${id}\n${cluster.log(id).slice(-4_000)}\n`);
+    for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-4_000)}\n`);
     throw error;
   } finally {
     await cluster.stop();
@@ -21,8 +21,8 @@ async function withCluster(
 }
 
 /**
- * Writes until the cluster refuses, and returns the refusal. What was under way when the disks filled up is in doubt, and what its
- * client has written behind it was not sent: so each round has a client of its own.
+ * Writes until the cluster rejects a write, and returns that error. Each round uses a new client: writes that are in
+ * flight when the disks fill up have an unknown outcome, and their client holds back the writes that follow them.
  */
 async function fill(cluster: ProcessCluster): Promise<EraftError> {
   const value = new Uint8Array(256 * 1024);
@@ -37,7 +37,7 @@ async function fill(cluster: ProcessCluster): Promise<EraftError> {
   }
 }
 
-test('full disks, and a used-up quota: writes are refused with a clear error, reads go on, and writes too when space returns', async () => {
+test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, and writes resume once there is space', async () => {
   const flags = ['--segment-bytes', '9MiB', '--memtable-bytes', '4MiB', '--flush-log-bytes', '4MiB'];
   const fault = (id: number): 'full' | 'quota' => (id === 2 ? 'quota' : 'full');
   await withCluster({ faultyDisks: true, flags }, async (cluster) => {
@@ -63,7 +63,7 @@ test('full disks, and a used-up quota: writes are refused with a clear error, re
   });
 });
 
-test('a replica with an emptied disk takes no part under its old name, and the others go on', async () => {
+test('a node whose data directory was wiped does not count towards a quorum under its old id, and the others keep serving', async () => {
   await withCluster({}, async (cluster) => {
     const leader = await cluster.leader();
     const client = await cluster.client();
@@ -74,7 +74,7 @@ test('a replica with an emptied disk takes no part under its old name, and the o
     rmSync(cluster.dataDir(emptied), { recursive: true });
     await cluster.start(emptied);
     await cluster.logged(emptied, 'ERAFT_REPLICA_UNKNOWN');
-    // Were its vote or acknowledgement counted, the leader and it would be a majority.
+    // If the wiped node's vote or acknowledgement counted, it would form a quorum with the leader.
     await cluster.kill(other);
     await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), (error) => EraftError.is(error));
     await cluster.start(other);
@@ -82,7 +82,7 @@ test('a replica with an emptied disk takes no part under its old name, and the o
   });
 });
 
-test('damage in what was acknowledged: the replica says where, is given everything back, and votes again', async () => {
+test('a node with a corrupt acknowledged entry reports the corruption, repairs its log and counts towards a quorum again', async () => {
   await withCluster({}, async (cluster) => {
     const leader = await cluster.leader();
     const client = await cluster.client();
@@ -92,7 +92,7 @@ test('damage in what was acknowledged: the replica says where, is given everythi
     const log = join(cluster.dataDir(damaged), 'log');
     const names = readdirSync(log).sort();
     const segment = join(log, names.find((name) => readFileSync(join(log, name)).includes('k25')) ?? '');
-    assert.ok(existsSync(segment), 'a segment with the entries');
+    assert.ok(existsSync(segment), 'a WAL segment must contain the entry');
     const bytes = readFileSync(segment);
     const at = bytes.indexOf('k25');
     bytes[at] = (bytes[at] ?? 0) ^ 1;
@@ -104,14 +104,14 @@ test('damage in what was acknowledged: the replica says where, is given everythi
     assert.deepEqual(
       aside.map((name) => readFileSync(join(log, name)).equals(bytes)),
       [true],
-      'what was damaged is kept as it was',
+      'the corrupt segment must be preserved unchanged',
     );
     await cluster.kill(third);
     await client.put('it counts again', 'yes', { timeoutMs: 20_000 });
   });
 });
 
-test('a replica away for longer than the log is kept is sent a snapshot, and has everything again', async () => {
+test('a node that was down until the log was compacted catches up from a snapshot', async () => {
   const flags = [
     '--segment-bytes',
     '9MiB',
@@ -132,7 +132,7 @@ test('a replica away for longer than the log is kept is sent a snapshot, and has
       for (let i = 0; i < 16; i++) await client.put(`k${i}`, value);
       const { replicas } = await client.status();
       const first = Number(replicas.find((replica) => replica.id === leader)?.firstIndex);
-      if (first > 1) break; // the log has been cut although one replica lacks it
+      if (first > 1) break; // the leader has compacted entries that the stopped node lacks
     }
     await cluster.start(away);
     await client.put('behind', 'it');

@@ -1,4 +1,4 @@
-// A client that is killed with many transfers under way. Arguments: the endpoints.
+// A client process that kills itself while many transfers are in flight. Its arguments are the cluster's endpoints.
 import { Client } from '../../ts/client.js';
 import { Chance } from '../../ts/simulation/chance.js';
 import { transfer } from '../support/bank.js';
@@ -13,7 +13,7 @@ await Promise.all(
   Array.from({ length: CALLERS }, async () => {
     for (;;) {
       await transfer(kv, chance, 'a/dying');
-      // In the next turn but one: by then the next transfers have left.
+      // Wait two turns, so that the next transfers have been sent.
       if (++done === TRANSFERS) setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
     }
   }),

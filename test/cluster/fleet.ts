@@ -1,4 +1,4 @@
-// Machines that join a cluster and leave it, each with a process of `eraft serve`, while clients write.
+// A cluster of `eraft serve` processes in which nodes join and leave while clients write.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +10,7 @@ import { Workload } from './workload.js';
 
 const WRITERS = 16;
 
-/** Machines of one cluster; the first one founds it, the others join. */
+/** A cluster whose nodes are started one at a time. Node 1 bootstraps it, and the other nodes join. */
 export class Fleet {
   readonly #folder: string;
   readonly #servers = new Map<number, Server>();
@@ -20,7 +20,7 @@ export class Fleet {
     this.#folder = folder;
   }
 
-  /** Starts it, or starts it again with what it holds. */
+  /** Starts the node, or restarts it on its existing data directory. */
   async start(machine: number): Promise<Server> {
     const ports = this.#ports.get(machine) ?? ([await freePort(), await freePort()] as const);
     const others = [...this.#ports.keys()].filter((other) => other !== machine).map((other) => this.endpoint(other));
@@ -35,6 +35,7 @@ export class Fleet {
     await this.#servers.get(machine)?.stop(signal);
   }
 
+  /** Kills the node and deletes its data directory. */
   async lose(machine: number): Promise<void> {
     await this.stop(machine, 'SIGKILL');
     rmSync(this.#dir(machine), { recursive: true });
@@ -54,7 +55,12 @@ export class Fleet {
   }
 }
 
-/** @param body - what happens meanwhile. Returns a machine that can be asked in the end */
+/**
+ * Starts node 1 and a write workload, and runs `body`. Then asserts that no write failed, was lost or was applied
+ * twice.
+ *
+ * @param body - Returns the id of a running node, through which the writes are verified.
+ */
 export async function underLoad(
   body: (fleet: Fleet, client: Client, load: Workload, first: Server) => Promise<number>,
 ): Promise<void> {
@@ -62,7 +68,8 @@ export async function underLoad(
     const fleet = new Fleet(folder);
     try {
       const first = await fleet.start(1);
-      const client = await Client.connect(fleet.endpoint(1), { timeoutMs: 30_000 }); // it learns the others
+      // the client discovers the other nodes
+      const client = await Client.connect(fleet.endpoint(1), { timeoutMs: 30_000 });
       const load = new Workload([client]);
       load.start(WRITERS);
       const left = await body(fleet, client, load, first);

@@ -8,7 +8,7 @@ import { Workload } from './workload.js';
 const assertGolden = goldenFile(import.meta.url);
 const KILLS = process.env.ERAFT_SOAK === '1' ? 100 : 10;
 
-/** A cluster under load from two clients, torn down whatever happens. */
+/** Runs `body` while two clients write to a new cluster, then verifies the writes. Always stops the cluster. */
 async function underLoad(
   options: Parameters<typeof ProcessCluster.start>[0],
   body: (cluster: ProcessCluster, load: Workload) => Promise<void>,
@@ -16,7 +16,7 @@ async function underLoad(
   const cluster = await ProcessCluster.start(options);
   try {
     await cluster.leader();
-    // A new replica votes only when it has met both others: no fault before each one serves.
+    // An uninitialized node votes only after it has contacted both peers, so inject no fault until every node serves.
     for (const endpoint of cluster.endpoints) {
       const answer = await fetch(`http://${endpoint}/v1/kv/absent?timeout=30000`);
       assert.equal(answer.status, 404, await answer.text());
@@ -28,14 +28,14 @@ async function underLoad(
     await load.stop();
     await load.verify(await cluster.client());
   } catch (error) {
-    for (const id of cluster.ids) process.stderr.write(`--- replica ${id}\n${cluster.log(id).slice(-4_000)}\n`);
+    for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-4_000)}\n`);
     throw error;
   } finally {
     await cluster.stop();
   }
 }
 
-test(`replicas killed in turn, ${KILLS} times, under load: nothing lost, nothing twice`, async () => {
+test(`when nodes are killed one at a time under load, ${KILLS} times, no write is lost or applied twice`, async () => {
   await underLoad({ flags: ['--segment-bytes', '9MiB'] }, async (cluster, load) => {
     for (let i = 0; i < KILLS; i++) {
       const id = cluster.ids[i % cluster.ids.length] ?? 1;
@@ -47,7 +47,7 @@ test(`replicas killed in turn, ${KILLS} times, under load: nothing lost, nothing
   });
 });
 
-test('the leader killed: another one takes over, and the load goes on', async () => {
+test('when the leader is killed, another node is elected and writes continue', async () => {
   await underLoad({}, async (cluster, load) => {
     const leader = await cluster.leader();
     await cluster.kill(leader);
@@ -58,7 +58,7 @@ test('the leader killed: another one takes over, and the load goes on', async ()
   });
 });
 
-test('all killed at once: everything acknowledged is there again', async () => {
+test('when all nodes are killed at once, every acknowledged write survives the restart', async () => {
   await underLoad({}, async (cluster, load) => {
     await Promise.all(cluster.ids.map((id) => cluster.kill(id)));
     await Promise.all(cluster.ids.map((id) => cluster.start(id)));
@@ -66,7 +66,7 @@ test('all killed at once: everything acknowledged is there again', async () => {
   });
 });
 
-test('the leader stopped for longer than an election, and deaf when it wakes: it answers nothing stale', async () => {
+test('a leader that is paused past an election and resumes while partitioned serves no stale read', async () => {
   await underLoad({ cuttable: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     const client = await cluster.client(cluster.endpoints.filter((_, i) => cluster.ids[i] !== leader));
@@ -75,7 +75,7 @@ test('the leader stopped for longer than an election, and deaf when it wakes: it
     assert.notEqual(await cluster.leader(leader), leader);
     await load.progress(100);
     await client.put('after-the-pause', 'new');
-    // It finds these when it wakes, takes itself for the leader, and nobody tells it better.
+    // These reads are waiting when the old leader resumes. It is partitioned, so it still considers itself the leader.
     const url = `http://${cluster.endpoints[leader - 1]}/v1/kv/after-the-pause`;
     const reads = Array.from({ length: 8 }, () => fetch(url));
     cluster.signal(leader, 'SIGCONT');
@@ -87,13 +87,13 @@ test('the leader stopped for longer than an election, and deaf when it wakes: it
   });
 });
 
-test('the leader cut off with a minority: it refuses writes, the majority serves, and it follows when the links are back', async () => {
+test('a partitioned leader rejects writes while the majority keeps serving, and accepts writes again after the partition heals', async () => {
   await underLoad({ cuttable: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     cluster.isolate(leader);
     assert.notEqual(await cluster.leader(leader), leader);
     await load.progress(100);
-    // By HTTP: a client would go to the others, of which it was told.
+    // Use HTTP, because a `Client` would fail over to the other nodes.
     const put = (timeout: number): Promise<Response> => {
       const url = `http://${cluster.endpoints[leader - 1]}/v1/kv/from-the-minority?timeout=${timeout}`;
       return fetch(url, { method: 'PUT', body: 'x' });
@@ -107,7 +107,7 @@ test('the leader cut off with a minority: it refuses writes, the majority serves
   });
 });
 
-test('a firewall that is closed one way between the leader and a follower: the third replica leads', async () => {
+test('when a firewall blocks one direction between the leader and a follower, leadership moves to the third node', async () => {
   await underLoad({ cuttable: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     const [follower = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
@@ -121,7 +121,7 @@ test('a firewall that is closed one way between the leader and a follower: the t
   });
 });
 
-test('the disk of the leader stalls: it steps down and the cluster goes on', async () => {
+test('when the disk of the leader stalls, it steps down and writes continue', async () => {
   await underLoad({ faultyDisks: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     cluster.disk(leader, 'stall', true);
@@ -132,7 +132,7 @@ test('the disk of the leader stalls: it steps down and the cluster goes on', asy
   });
 });
 
-test('a sync of the leader fails: its process says so and ends, and what it acknowledged is there when it returns', async () => {
+test('when an fsync fails on the leader, its process logs the error and exits, and no acknowledged write is lost', async () => {
   await underLoad({ faultyDisks: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     cluster.disk(leader, 'fail', true);

@@ -1,12 +1,13 @@
-// Members that change under load, with real processes: nothing is lost or written twice, and no client meets an error.
+// Membership changes under load, with real processes. No write may be lost or applied twice, and no client may see an
+// error.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { underLoad } from './fleet.js';
 
-/** Of machines that are replaced in turn. */
+/** The size of the cluster in which every node is replaced. */
 const MACHINES = process.env.ERAFT_SOAK === '1' ? 5 : 3;
 
-test('a store alone grows to three and to five, and shrinks to three, while processes are killed', () =>
+test('when a single node grows to three and five nodes and shrinks to three while processes are killed, no write fails', () =>
   underLoad(async (fleet, client, load, first) => {
     await fleet.start(2);
     await fleet.start(3);
@@ -37,7 +38,7 @@ test('a store alone grows to three and to five, and shrinks to three, while proc
     return 5;
   }));
 
-test(`each of ${MACHINES} machines is lost in turn, and replaced`, () =>
+test(`when each of ${MACHINES} nodes is destroyed and replaced, one at a time, no write fails`, () =>
   underLoad(async (fleet, client, load, first) => {
     await client.cluster.setVoters(MACHINES);
     for (let machine = 2; machine <= MACHINES; machine++) await fleet.start(machine);

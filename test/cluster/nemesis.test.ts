@@ -1,4 +1,4 @@
-// Replicas killed and stopped by chance while several clients do all that clients do: what they saw must be linearizable.
+// Kills or pauses random nodes while several clients run a mixed workload, then checks the history for linearizability.
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -13,7 +13,7 @@ import { RecordedCallers } from './recorded-callers.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;
 
-test(`${ROUNDS} times a replica is killed or stopped: every history is linearizable; ERAFT_SEED=${SEED}`, async () => {
+test(`when a random node is killed or paused ${ROUNDS} times, the history is linearizable; ERAFT_SEED=${SEED}`, async () => {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
   const lines: string[] = [];
   try {
@@ -42,8 +42,8 @@ test(`${ROUNDS} times a replica is killed or stopped: every history is lineariza
   } catch (error) {
     const file = join(tmpdir(), `eraft-nemesis-${SEED}.ndjson`);
     writeFileSync(file, lines.join(''));
-    process.stderr.write(`the history is in ${file}\n`);
-    for (const id of cluster.ids) process.stderr.write(`--- replica ${id}\n${cluster.log(id).slice(-4_000)}\n`);
+    process.stderr.write(`the history was saved to ${file}\n`);
+    for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-4_000)}\n`);
     throw error;
   } finally {
     await cluster.stop();

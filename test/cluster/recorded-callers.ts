@@ -17,7 +17,10 @@ interface Caller {
   readonly memory: Memory;
 }
 
-/** Callers on real clients, each with one call at a time; all that they ask and hear is recorded. */
+/**
+ * Runs a workload on real clients, and records every call and result in a history. Each caller has one call in flight
+ * at a time.
+ */
 export class RecordedCallers {
   readonly #callers: readonly Caller[];
   readonly #workload: Workload;
@@ -37,7 +40,7 @@ export class RecordedCallers {
     this.#history = history;
   }
 
-  /** Each caller makes `calls` calls, one after the other. */
+  /** Has each caller make `calls` sequential calls. */
   async run(calls: number): Promise<void> {
     await Promise.all(
       this.#callers.map(async (caller) => {
@@ -46,14 +49,14 @@ export class RecordedCallers {
     );
   }
 
-  /** Resolves when `count` more calls than now have ended. */
+  /** Resolves when `count` more calls have completed. */
   async ended(count: number): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#waiting = { goal: this.#answered + count, resolve };
     });
   }
 
-  /** Every caller asks for everything. */
+  /** Has each caller read all keys. */
   async readAll(): Promise<void> {
     await Promise.all(this.#callers.map((caller) => this.#call(caller, this.#workload.readAll())));
   }

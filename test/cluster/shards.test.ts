@@ -1,14 +1,15 @@
-// Shards that move under load, with real processes: nothing is lost, written twice or out of order, and no client meets an error.
+// Shard moves under load, with real processes. No write may be lost, duplicated or reordered, and no client may see an
+// error.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, ShardInfo } from '../../ts/client.js';
 import { underLoad } from './fleet.js';
 import type { Workload } from './workload.js';
 
-/** Two of the sixteen writers each. */
+/** These split keys give each shard the keys of two of the sixteen writers. */
 const SPLITS = ['1', '11', '13', '15', '3', '5', '7'].map((digits) => `writer-${digits}`);
 
-/** Waits until the shards live as they should, while the load goes on. */
+/** Waits, under load, until every shard has three voters and no learners, and satisfies `predicate`. */
 async function shardsAre(client: Client, load: Workload, is: (shard: ShardInfo) => boolean): Promise<void> {
   for (;;) {
     const { shards } = await client.cluster.shards();
@@ -17,7 +18,7 @@ async function shardsAre(client: Client, load: Workload, is: (shard: ShardInfo) 
   }
 }
 
-test('five nodes with eight shards: one joins, one leaves, and one is killed and comes back', () =>
+test('with five nodes and eight shards, no write fails while one node joins, one leaves and one is killed and restarted', () =>
   underLoad(async (fleet, client, load) => {
     for (let machine = 2; machine <= 5; machine++) await fleet.start(machine);
     for (const key of SPLITS) await client.cluster.split(key);

@@ -1,4 +1,5 @@
-// The classical anomalies, over several shards and with real processes, while leaders are killed and shards split and move.
+// Checks cross-shard transactions for the classic isolation anomalies, with real processes, while leaders are killed
+// and shards split and move.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
@@ -18,11 +19,11 @@ import { SEED } from '../support/seeds.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
 const TELLER = fileURLToPath(new URL('./dying-teller.js', import.meta.url));
-/** Only a guard against hangs: on a saturated machine, constant transfers have starved a getMany for a minute. */
+/** This only guards against hangs. On a saturated machine, constant transfers have starved a `getMany` for a minute. */
 const TIMEOUT_MS = 300_000;
 const FIRST_SPLITS = ['d', 'h'];
 
-/** Three nodes with three shards, and two clients that outwait every fault. */
+/** Starts three nodes with three shards, and two clients whose timeout outlasts every fault. */
 async function start(t: TestContext): Promise<{ cluster: ProcessCluster; client: Client; kvs: readonly [Text, Text] }> {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
   t.after(() => cluster.stop());
@@ -33,8 +34,8 @@ async function start(t: TestContext): Promise<{ cluster: ProcessCluster; client:
 }
 
 /**
- * Repeats each of these while shards split, leave a node and come back, and their leaders are killed. After each such event all of them
- * must get on.
+ * Runs each task in a loop while shards split, replicas move off a node and back, and leaders are killed. After each
+ * such event, every task must complete another iteration.
  */
 async function shaken(cluster: ProcessCluster, client: Client, works: readonly (() => Promise<void>)[]): Promise<void> {
   const chance = new Chance(SEED, 'nemesis');
@@ -70,7 +71,7 @@ async function shaken(cluster: ProcessCluster, client: Client, works: readonly (
   await running;
 }
 
-/** A view goes with the replica that has it: then the caller starts again. */
+/** Retries `read` if its read snapshot is lost, which happens when the replica that holds it stops or moves. */
 async function insisting<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -92,7 +93,7 @@ async function restored(backup: Buffer, look: (kv: Text) => Promise<void>): Prom
   });
 }
 
-test(`transfers happen once, and getMany, snapshot scans and backups always find the same sum; ERAFT_SEED=${SEED}`, async (t) => {
+test(`under faults, each transfer is applied once, and getMany, snapshot scans and backups see a sum of 0; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs } = await start(t);
   const chance = new Chance(SEED, 'transfers');
   const tellers = [...kvs, ...kvs].map((kv, i) => ({ kv, tally: `${PLACES[3 * i]}/tally`, made: 0 }));
@@ -119,18 +120,19 @@ test(`transfers happen once, and getMany, snapshot scans and backups always find
   for (const { kv, tally, made } of tellers) assert.equal(await kv.get(tally), `${made}`, tally);
   for (const { bytes, made } of chance.shuffled(backups).slice(0, 2)) {
     await restored(bytes, async (kv) => {
-      assert.ok(Number((await kv.get('a/tally')) ?? 0) >= made, 'it has what was answered before');
-      await kv.transact(ACCOUNTS.map((key) => ({ increment: key, by: 0 }))); // no key is still locked
+      assert.ok(Number((await kv.get('a/tally')) ?? 0) >= made, 'the backup must contain the transfers acknowledged before it began');
+      await kv.transact(ACCOUNTS.map((key) => ({ increment: key, by: 0 }))); // checks that no key is still locked
       assert.equal(await sumByGetMany(kv), 0, 'restored backup');
     });
   }
   t.diagnostic(`${tellers.map(({ made }) => made).join(' + ')} transfers, ${backups.length} scans and backups`);
 });
 
-test(`no write skew and no lost update; ERAFT_SEED=${SEED}`, async (t) => {
+test(`under faults, conditional transactions allow neither write skew nor lost updates; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs } = await start(t);
   const chance = new Chance(SEED, 'doctors');
-  // Two doctors are on call. At the same time each of them leaves, provided that the other one stays.
+  // Write skew: two doctors are on call. Concurrently, each goes off call on the condition that the other is still on
+  // call.
   const leave = async (): Promise<void> => {
     const [one = '', other = ''] = chance.shuffled(PLACES).map((place) => `${place}/doctor`);
     await kvs[0].transact([one, other].map((key) => ({ put: key, value: 'on call' })));
@@ -145,7 +147,7 @@ test(`no write skew and no lost update; ERAFT_SEED=${SEED}`, async (t) => {
       left.map(({ ok }) => ok),
     );
   };
-  // Counters are read, and written back one higher: several together, or one alone within its shard.
+  // Lost update: read some counters and write them back incremented, either across shards or within a single shard.
   const counts = new Map(['b/count', 'f/count', 'j/count'].map((key) => [key, 0]));
   let conflicts = 0;
   const count = (kv: Text) => async (): Promise<void> => {
@@ -160,11 +162,11 @@ test(`no write skew and no lost update; ERAFT_SEED=${SEED}`, async (t) => {
   };
   await shaken(cluster, client, [leave, ...[...kvs, ...kvs].map(count)]);
   for (const [key, made] of counts) assert.equal(await kvs[0].get(key), `${made}`, `lost update of ${key}`);
-  assert.ok(conflicts > 0, 'the counters were fought over');
-  t.diagnostic(`counted to ${[...counts.values()]}, with ${conflicts} conflicts`);
+  assert.ok(conflicts > 0, 'the test must cause at least one conflict');
+  t.diagnostic(`final counts ${[...counts.values()]}, with ${conflicts} conflicts`);
 });
 
-test('a client that is killed in the middle of its transactions holds nobody up', async (t) => {
+test('a client that is killed with transactions in flight leaves no key locked', async (t) => {
   const { cluster, kvs } = await start(t);
   const [kv] = kvs;
   const teller = spawn(process.execPath, [TELLER, ...cluster.endpoints], { stdio: 'inherit' });
@@ -172,7 +174,7 @@ test('a client that is killed in the middle of its transactions holds nobody up'
   assert.deepEqual(await once(teller, 'exit'), [null, 'SIGKILL']);
   const killedAt = performance.now();
   await Promise.all(ACCOUNTS.map((key) => kv.increment(key, 0)));
-  t.diagnostic(`every account was written ${Math.round(performance.now() - killedAt)} ms later`);
+  t.diagnostic(`all accounts were writable ${Math.round(performance.now() - killedAt)} ms after the kill`);
   await kv.transact(ACCOUNTS.map((key) => ({ increment: key, by: 0 })));
   assert.deepEqual([await sumByGetMany(kv), await sumByScan(kv)], [0, 0]);
 });

@@ -1,4 +1,4 @@
-// What docs/upgrades.md tells operators to do, done.
+// Performs the rolling upgrade that docs/upgrades.md describes.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ import { until } from '../support/until.js';
 import { Workload } from './workload.js';
 
 test(
-  'a cluster is upgraded under writes, one replica after the other, and one of them goes back meanwhile',
+  'a rolling upgrade under load, with one node temporarily downgraded, fails no write and raises the feature level',
   {
     timeout: 600_000,
   },
@@ -32,7 +32,7 @@ test(
           assert.equal(code, 0, stderr);
           return stdout;
         };
-        /** Resolves with the feature level when every replica is there, and has what was committed when this was called. */
+        /** Waits until every node has applied all entries committed before the call, and returns the feature level. */
         const caughtUp = async (): Promise<number> => {
           let goal = Number.POSITIVE_INFINITY;
           for (;;) {
@@ -62,7 +62,7 @@ test(
           assert.equal(await caughtUp(), before);
           await load.progress(50);
         }
-        // Remarks follow the heading, the column names and a row for each node.
+        // The warnings come after the heading, the column names and one row per node.
         const remarks = async (): Promise<string[]> =>
           (await run('status'))
             .trimEnd()
@@ -100,9 +100,9 @@ test(
 
         await load.stop();
         await load.verify(await cluster.client());
-        assert.deepEqual([load.refused, load.unknown], [0, 0], 'some calls have failed');
+        assert.deepEqual([load.refused, load.unknown], [0, 0], 'no write may fail during the upgrade');
       } catch (error) {
-        for (const id of cluster.ids) process.stderr.write(`--- replica ${id}\n${cluster.log(id).slice(-3_000)}\n`);
+        for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-3_000)}\n`);
         throw error;
       } finally {
         await cluster.stop();

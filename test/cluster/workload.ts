@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Client } from '../../ts/client.js';
 import { EraftError } from '../../ts/client.js';
 
-/** What one writer knows of its own appends: each number was acknowledged, refused, or neither. */
+/** The outcome of each number that one writer has appended. */
 interface Ledger {
   readonly key: string;
   readonly acknowledged: Set<number>;
@@ -11,10 +11,11 @@ interface Ledger {
 }
 
 /**
- * Writers that append `1;`, `2;`, … each to a key of its own, one append at a time.
+ * A workload in which each writer appends `1;`, `2;`, … to its own key, one append at a time.
  *
- * An append that is lost, or applied twice, shows in the value for ever, so the final values are the whole proof: each
- * acknowledged number stands there once, a refused one never, and one of unknown outcome at most once; and all are in order.
+ * A lost or duplicated append stays visible in the value, so it is enough to check the final values. Each acknowledged
+ * number must occur exactly once, a rejected number never, and a number with an unknown outcome at most once. All
+ * numbers must be in ascending order.
  */
 export class Workload {
   readonly #clients: readonly Client[];
@@ -54,7 +55,7 @@ export class Workload {
     }
   }
 
-  /** Resolves when `count` more appends than now are acknowledged: the load goes on. */
+  /** Resolves when `count` more appends have been acknowledged. */
   async progress(count: number): Promise<void> {
     const goal = this.acknowledged + count;
     await new Promise<void>((resolve) => this.#waiters.push({ count: goal, resolve }));
@@ -65,7 +66,7 @@ export class Workload {
     await Promise.all(this.#running);
   }
 
-  /** Reads every key back and compares it with the ledger. */
+  /** Reads each writer's key, and checks its value against the recorded outcomes. */
   async verify(client: Client): Promise<void> {
     const text = client.as('utf8', 'utf8');
     for (const ledger of this.#ledgers) {
@@ -74,14 +75,14 @@ export class Workload {
       const found = new Map<number, number>();
       for (const n of numbers) found.set(n, (found.get(n) ?? 0) + 1);
       for (const n of ledger.acknowledged)
-        assert.equal(found.get(n), 1, `${ledger.key}: acknowledged ${n} stands ${found.get(n) ?? 0} times`);
-      for (const n of ledger.refused) assert.equal(found.get(n), undefined, `${ledger.key}: refused ${n} was applied`);
+        assert.equal(found.get(n), 1, `${ledger.key}: acknowledged ${n} occurs ${found.get(n) ?? 0} times`);
+      for (const n of ledger.refused) assert.equal(found.get(n), undefined, `${ledger.key}: rejected ${n} was applied`);
       for (const [n, times] of found) {
         assert.equal(times, 1, `${ledger.key}: ${n} was applied ${times} times`);
         assert.ok(ledger.acknowledged.has(n) || ledger.unknown.has(n), `${ledger.key}: ${n} was never written`);
       }
       const early = numbers.find((n, i) => n < (numbers[i - 1] ?? 0));
-      assert.equal(early, undefined, `${ledger.key}: ${early} was applied after a later one`);
+      assert.equal(early, undefined, `${ledger.key}: ${early} was applied out of order`);
     }
   }
 
@@ -93,8 +94,8 @@ export class Workload {
         this.#tell();
       } catch (error) {
         if (!EraftError.is(error)) throw error;
-        if (error.code === 'ERAFT_CLOSED') return; // the test has failed already
-        assert.ok(error.outcome === 'unknown' || error.outcome === 'not-applied', `${error.code} says no outcome`);
+        if (error.code === 'ERAFT_CLOSED') return; // the test has already failed and closed the client
+        assert.ok(error.outcome === 'unknown' || error.outcome === 'not-applied', `${error.code} has no outcome`);
         (error.outcome === 'unknown' ? ledger.unknown : ledger.refused).add(n);
       }
     }

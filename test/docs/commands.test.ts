@@ -1,4 +1,5 @@
-// Every command and program of the documents is run, against real processes, or stands in not-run.ts with the reason.
+// Runs every command and program in the documentation against real processes, except those that not-run.ts lists with a
+// reason.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { checkOptions, isName, isOption, optionsIn } from '../support/documented-names.js';
@@ -13,7 +14,7 @@ import { SETTING_UP } from './walks/setting-up.js';
 const WALKS = { ...BUILDING, ...DEPLOYING, ...SETTING_UP, ...OPERATING };
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL = [...SNIPPETS.values()].flat();
-/** These pages name the options of the benches and the simulator. */
+/** These pages mention options of the benchmarks and the simulator, which the CLI does not have. */
 const OF_OTHER_PROGRAMS = /^docs\/(benchmarks|design[\w-]*)\.md/;
 const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external', '--cacert'];
 
@@ -25,7 +26,7 @@ async function walk(path: string, snippets: readonly Snippet[]): Promise<void> {
   const left = snippets.filter((it) => it.kind !== 'name' && !NOT_RUN.some(({ pattern }) => match(it, pattern)));
   const take = (part: string): string => {
     const found = left.find(({ text }) => text.includes(part));
-    assert.ok(found, `${path} has no further code with: ${part}`);
+    assert.ok(found, `${path} has no unused snippet that contains: ${part}`);
     left.splice(left.indexOf(found), 1);
     return found.text;
   };
@@ -34,24 +35,24 @@ async function walk(path: string, snippets: readonly Snippet[]): Promise<void> {
     await WALKS[path](lab, take);
   }
   const untried = left.filter(({ kind }) => kind !== 'data').map(({ where, text }) => `${where}: ${text}`);
-  assert.ok(untried.length === 0, `nothing runs this; add it to test/docs/walks:\n${untried.join('\n')}`);
+  assert.ok(untried.length === 0, `no doc test runs these snippets; add them to a test in test/docs/pages:\n${untried.join('\n')}`);
 }
 
-describe('a reader does what it says', { concurrency: 3 }, () => {
+describe('the commands and programs of each page work as documented', { concurrency: 3 }, () => {
   for (const [path, snippets] of SNIPPETS) test(path, () => walk(path, snippets));
 });
 
-describe('not run, but checked', { concurrency: 2 }, () => {
+describe('commands that cannot be run pass a static check', { concurrency: 2 }, () => {
   for (const { pattern, why, check } of NOT_RUN) {
     test(`${pattern.source}: ${why}`, async () => {
       const found = ALL.map((each) => match(each, pattern)).filter((each) => each !== null);
-      assert.ok(found.length > 0, 'no page has such a command any more');
+      assert.ok(found.length > 0, 'no page has a command that matches this pattern; remove it from not-run.ts');
       for (const [, ...groups] of found) await check(...groups);
     });
   }
 });
 
-test('the commands and options that sentences name exist', () => {
+test('every command and option that is mentioned in inline code exists', () => {
   const unknown: string[] = [];
   for (const { text, where } of ALL.filter(({ kind }) => kind === 'name')) {
     if (isName(text)) checkOptions(text);

@@ -1,7 +1,9 @@
-// Machines on which commands run as they are written, with their fixed addresses, ports and paths.
+// A sandbox of emulated machines, on which documented commands run unchanged, with their fixed addresses, ports and
+// paths.
 //
-// Each machine is a bash in Linux namespaces, with its own 127.0.0.1, /etc and /var/lib. Machine N is 10.0.0.N on a network that leads
-// nowhere else. All begin in one project folder, where eraft is installed. When the lab ends, the kernel ends all its processes.
+// Each machine is a bash process in Linux namespaces, with its own 127.0.0.1, /etc and /var/lib. Machine N has the
+// address 10.0.0.N on an isolated network. All machines start in one project directory, in which eraft is installed.
+// When the sandbox is disposed, the kernel kills all its processes.
 import assert from 'node:assert/strict';
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,16 +18,16 @@ import { ROOT } from '../support/sources.js';
 
 const PATIENCE_MS = 120_000;
 const POLL_MS = 100;
-/** What `eraft serve` and `eraft cluster` say when they have started. */
+/** The output that shows that `eraft serve` or `eraft cluster` has started. */
 const SERVING = /"event":"serving"|npx eraft status/;
 
-/** A command that goes on, as in another terminal. */
+/** A command that runs in the background, as if in another terminal. */
 export interface Running {
   says(pattern: RegExp): Promise<void>;
   stop(signal?: 'TERM' | 'KILL'): Promise<void>;
 }
 
-/** Takes one command at a time. Variables and the current folder stay from one to the next. */
+/** A shell that runs one command at a time. Variables and the working directory persist between commands. */
 export class Machine {
   readonly #shell: ChildProcessWithoutNullStreams;
   readonly #codes: AsyncIterator<string>;
@@ -38,7 +40,7 @@ export class Machine {
     this.#folder = folder;
     this.#codes = createInterface({ input: shell.stdout })[Symbol.asyncIterator]();
     shell.stderr.on('data', (text) => (this.#complaints += text));
-    shell.stdin.on('error', () => undefined); // told by the command that gets no answer
+    shell.stdin.on('error', () => undefined); // `tryRun` reports a dead shell when it gets no exit code
     shell.stdin.write('set -muo pipefail\n');
   }
 
@@ -48,25 +50,25 @@ export class Machine {
     return file;
   }
 
-  /** Runs a command that may fail. */
+  /** Runs a command, and returns its exit code and output. The command may fail. */
   async attempt(command: string): Promise<{ code: number; output: string }> {
     const file = this.#newFile();
     this.#shell.stdin.write(`{ ${command}\n} >>'${file}' 2>&1 </dev/null; echo $?\n`);
     const answer = await Promise.race([this.#codes.next(), setTimeout(PATIENCE_MS, undefined, { ref: false })]);
     const output = readFileSync(file, 'utf8');
-    assert.ok(answer?.done === false, `${command}\ngot no answer:\n${output}${this.#complaints}`);
+    assert.ok(answer?.done === false, `${command}\ndid not finish:\n${output}${this.#complaints}`);
     return { code: Number(answer.value), output };
   }
 
-  /** Runs a command that must succeed, and print what is expected. */
+  /** Runs a command, and asserts that it succeeds and that its output matches `expected`. */
   async run(command: string, expected = /^/): Promise<string> {
     const { code, output } = await this.attempt(command);
-    assert.equal(code, 0, `${command}\nended with ${code}:\n${output}`);
+    assert.equal(code, 0, `${command}\nexited with code ${code}:\n${output}`);
     assert.match(output, expected, `${command}\ndid not print ${expected}:\n${output}`);
     return output;
   }
 
-  /** Repeats a command, as a reader does who is told to wait. */
+  /** Repeats a command until it succeeds and its output matches `expected`. */
   async until(command: string, expected = /^/): Promise<void> {
     for (const end = Date.now() + PATIENCE_MS; ; await setTimeout(POLL_MS)) {
       const { code, output } = await this.attempt(command);
@@ -75,7 +77,7 @@ export class Machine {
     }
   }
 
-  /** Starts a command that goes on, and waits until it prints `ready`. */
+  /** Starts a command in the background, and waits until its output matches `ready`. */
   async start(command: string, ready = SERVING): Promise<Running> {
     const file = this.#newFile();
     const pid = Number(await this.run(`( ${command}\n) >>'${file}' 2>&1 & echo $!`));
@@ -101,18 +103,19 @@ export class Lab implements AsyncDisposable {
   readonly #project = join(this.#folder, 'project');
   readonly #first: ChildProcessWithoutNullStreams;
   readonly #ended: Promise<unknown>;
-  /** The first process, as this test sees it. */
+  /** The id of the sandbox's init process, as seen from outside the sandbox. */
   readonly #pid: Promise<number>;
   #programs = 0;
 
   constructor() {
     mkdirSync(join(this.#project, 'node_modules/.bin'), { recursive: true });
-    symlinkSync(join(ROOT, 'node_modules'), join(this.#folder, 'node_modules')); // what else examples import
+    // for the other packages that examples import
+    symlinkSync(join(ROOT, 'node_modules'), join(this.#folder, 'node_modules'));
     symlinkSync(ROOT, join(this.#project, 'node_modules/eraft'));
     symlinkSync(MAIN, join(this.#project, 'node_modules/.bin/eraft'));
-    chmodSync(MAIN, 0o755); // as npm does when it installs
+    chmodSync(MAIN, 0o755); // as `npm install` would
     this.write('package.json', '{}');
-    this.write('../.curlrc', 'silent\nshow-error\nfail\n'); // an error of HTTP fails the command
+    this.write('../.curlrc', 'silent\nshow-error\nfail\n'); // makes curl fail on HTTP error statuses
     this.#first = this.#spawn('unshare', '-rnmpf', '--kill-child', 'bash');
     this.#ended = once(this.#first, 'exit');
     const setUp = 'mount -t proc proc /proc && ip link add lan up type bridge';
@@ -124,10 +127,11 @@ export class Lab implements AsyncDisposable {
   #spawn(program: string, ...args: string[]): ChildProcessWithoutNullStreams {
     const PATH = `${this.#project}/node_modules/.bin:${dirname(process.execPath)}:${process.env.PATH}:/usr/sbin:/sbin`;
     const env = { PATH, HOME: this.#folder, npm_config_update_notifier: 'false', npm_config_offline: 'true' };
-    return spawn(program, args, { env, detached: true }); // away from the terminal, which job control would take
+    // detached, so that bash's job control cannot take over the terminal
+    return spawn(program, args, { env, detached: true });
   }
 
-  /** Switches on the machine 10.0.0.`number`. */
+  /** Starts the machine with the address 10.0.0.`number`. */
   async machine(number = 1): Promise<Machine> {
     const folder = join(this.#folder, `machine-${number}`);
     for (const name of ['lib', 'etc']) mkdirSync(join(folder, name), { recursive: true });
@@ -151,12 +155,12 @@ export class Lab implements AsyncDisposable {
     return Promise.all([this.machine(1), this.machine(2), this.machine(3)]);
   }
 
-  /** Puts a file into the project folder. */
+  /** Writes a file to the project directory. */
   write(name: string, text: string): void {
     writeFileSync(join(this.#project, name), text);
   }
 
-  /** The command that runs these pieces of TypeScript as one program. */
+  /** Compiles these TypeScript sources into one program, and returns the command that runs it. */
   program(...pieces: string[]): string {
     const name = `program-${this.#programs++}.mjs`;
     this.write(name, transformSync(pieces.join('\n'), { loader: 'ts', target: 'node20' }).code);

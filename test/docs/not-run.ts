@@ -1,4 +1,4 @@
-// The commands of the documents that no walk runs: why not, and what is checked instead.
+// The documented commands that no doc test runs, each with the reason and a static check.
 import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
@@ -6,33 +6,33 @@ import { optionsIn } from '../support/documented-names.js';
 import { ROOT, readText } from '../support/sources.js';
 
 interface NotRun {
-  /** Of a command without its comment. */
+  /** Matches the command, without its trailing comment. */
   readonly pattern: RegExp;
   readonly why: string;
-  /** Gets the groups of the pattern. */
+  /** Receives the capture groups of `pattern`. */
   check(...groups: string[]): unknown;
 }
 
 const COMPOSE = 'deploy/docker/compose.yaml';
 const KUBERNETES = 'deploy/kubernetes/eraft.yaml';
-const NO_CONTAINERS = 'it needs a Docker engine or Kubernetes; test/docs/walks starts what the containers would';
+const NO_CONTAINERS = 'it needs Docker or Kubernetes; test/docs/pages runs the commands of the containers instead';
 const manifest = JSON.parse(readText('package.json'));
 
 function hasScript(name: string): void {
   assert.ok(name in manifest.scripts, `package.json has no script ${name}`);
 }
 
-/** The real program reads the options and their values, and stops at `--help`. */
+/** Asserts that `program` accepts the options in `line`. `--help` makes it exit after parsing them. */
 async function takesOptions(program: string, line: string): Promise<void> {
   const words = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
   const { stdout } = await promisify(execFile)(process.execPath, [program, ...words, '--help'], { cwd: ROOT });
-  for (const option of optionsIn(line)) assert.ok(optionsIn(stdout).includes(option), `${program} has no ${option}`);
+  for (const option of optionsIn(line)) assert.ok(optionsIn(stdout).includes(option), `${program} has no option ${option}`);
 }
 
 export const NOT_RUN: readonly NotRun[] = [
   {
     pattern: /^npm run bench:(\w+)(?: -- (.*))?$/,
-    why: 'together they take hours, on a quiet machine',
+    why: 'the benchmarks take hours and need an idle machine',
     check(name, options) {
       hasScript(`bench:${name}`);
       return options && takesOptions(`build/bench/${name}/main.js`, options);
@@ -40,17 +40,17 @@ export const NOT_RUN: readonly NotRun[] = [
   },
   {
     pattern: /^npm run test:simulate -- (.*)$/,
-    why: 'it builds the clone that is being tested; test/simulation runs the simulator',
+    why: 'it rebuilds the checkout under test; test/simulation runs the simulator',
     check: (options) => takesOptions('build/test/simulation/command.js', options),
   },
   {
     pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
-    why: 'they build the clone that is being tested; test/cli, test/package, test/checks and site.test.ts run what follows the build',
+    why: 'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
     check: hasScript,
   },
   {
     pattern: /^npm run (test:fuzz)(?: -- .*)?$/,
-    why: 'it builds the clone that is being tested, and runs for minutes; test/fuzz runs the same fuzzers for a moment',
+    why: 'it rebuilds the checkout under test and runs for minutes; test/fuzz runs the same fuzzers briefly',
     check: hasScript,
   },
   {
@@ -60,7 +60,7 @@ export const NOT_RUN: readonly NotRun[] = [
   },
   {
     pattern: /^npm run (test:redis-suite)$/,
-    why: 'it fetches the sources of Redis',
+    why: 'it downloads the Redis sources',
     check: hasScript,
   },
   {
@@ -78,7 +78,7 @@ export const NOT_RUN: readonly NotRun[] = [
   },
   {
     pattern: /^systemctl (?:restart|enable --now) (\w+)$/,
-    why: 'it needs systemd as the first process of a machine; the walk starts the command line of the unit',
+    why: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
     check: (unit) => readText(`deploy/systemd/${unit}.service`),
   },
   {
@@ -92,7 +92,7 @@ export const NOT_RUN: readonly NotRun[] = [
   {
     pattern: /^docker compose up --wait$/,
     why: NO_CONTAINERS,
-    check: () => assert.match(readText('deploy/docker/Dockerfile'), /^HEALTHCHECK /m, 'nothing to wait for'),
+    check: () => assert.match(readText('deploy/docker/Dockerfile'), /^HEALTHCHECK /m, '--wait needs a HEALTHCHECK'),
   },
   {
     pattern: /^kubectl create secret generic (\w+) --from-file=eraft-certs\/(\S+)$/,
@@ -111,7 +111,7 @@ export const NOT_RUN: readonly NotRun[] = [
   },
   {
     pattern: /^useradd .* (\w+)$/,
-    why: 'the machines of the lab have one user',
+    why: 'the sandbox has only one user',
     check: (name) => assert.ok(readText(`deploy/systemd/${name}.service`).includes(`\nUser=${name}\n`)),
   },
 ];

@@ -1,4 +1,4 @@
-// The documents, and what they tell a reader to type or to run.
+// Lists the documentation pages and extracts their code snippets.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import MarkdownIt from 'markdown-it';
@@ -10,10 +10,13 @@ export const PAGES = ['README.md', ...listFiles('docs', ['.md']), ...listFiles('
 );
 
 export interface Snippet {
-  /** `name`: code in a sentence that has nothing to run, such as `eraft restore`. `data`: a file, or output. */
+  /**
+   * `name` is inline code that is not meant to be run, such as `eraft restore`. `data` is a file's content or a
+   * command's output.
+   */
   readonly kind: 'command' | 'program' | 'name' | 'data';
   readonly text: string;
-  /** `path:line` of its block or paragraph. */
+  /** The `path:line` of the snippet's block or paragraph. */
   readonly where: string;
 }
 
@@ -21,7 +24,7 @@ const DATA = ['text', 'json', 'toml', 'yaml', 'ini'];
 const COMMAND =
   /^(\w+=\S+ )*(eraft|npx|npm|node|cargo|curl|redis-cli|export|openssl|promtool|docker|kubectl|systemctl|journalctl|sudo) /;
 
-/** Bash says where a command of several lines ends. */
+/** Splits a shell block into commands. `bash -n` decides where a multi-line command ends. */
 function commandsOf(block: string, where: string): string[] {
   const commands: string[] = [];
   let open = '';
@@ -32,11 +35,11 @@ function commandsOf(block: string, where: string): string[] {
     commands.push(open.trim());
     open = '';
   }
-  assert.equal(open, '', `${where}: bash cannot read this`);
+  assert.equal(open, '', `${where}: bash cannot parse this block`);
   return commands;
 }
 
-/** All code of a page, in order. */
+/** Returns all code snippets of a page, in order. */
 export function snippetsOf(path: string): Snippet[] {
   const found: Snippet[] = [];
   let where = path;

@@ -1,4 +1,4 @@
-// The site that `npm run docs` makes: complete, and without a dead link.
+// Checks that the site built by `npm run docs` is complete and has no broken links.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
@@ -16,12 +16,12 @@ const PATH = LISTED.filter(({ onPath }) => onPath).map(({ path }) => path);
 
 execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);
 
-test('the table of contents has every page', () => {
+test('the table of contents lists every page', () => {
   const missing = PAGES.filter((page) => page.startsWith('docs/') && !LISTED.some(({ path }) => path === page));
   assert.deepEqual(missing, ['docs/README.md']);
 });
 
-test('every link and anchor leads somewhere, and nothing is loaded from another host', () => {
+test('every link and anchor resolves, and no resource is loaded from another host', () => {
   const files = listFiles('build/site', ['.html']);
   assert.ok(files.length >= PAGES.length);
   const wrong: string[] = [];
@@ -38,9 +38,9 @@ test('every link and anchor leads somewhere, and nothing is loaded from another 
   assert.deepEqual(wrong, []);
 });
 
-const visit = visitor(); // which fails when a page asks another host
+const visit = visitor(); // a visit fails if the page sends a request to another host
 
-test('on a phone, a reader goes along the whole path', () =>
+test('on a phone screen, the "next" links lead through all numbered pages, and no page is too wide', () =>
   visit(
     `${SITE}index.html`,
     async (page) => {
@@ -56,7 +56,7 @@ test('on a phone, a reader goes along the whole path', () =>
     { viewport: { width: 390, height: 800 } },
   ));
 
-test('the search leads to a section, by keyboard', () =>
+test('pressing Enter in the search box opens the matching section', () =>
   visit(`${SITE}docs/api.html`, async (page) => {
     await page.getByRole('searchbox').fill('disk ful');
     await page.getByRole('link', { name: 'The disk is full' }).waitFor();

@@ -1,4 +1,4 @@
-// eraft doctor, at real processes with real troubles.
+// Tests `eraft doctor` against real processes with injected faults.
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,7 +13,7 @@ import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-/** eraft on a machine with a wrong clock and a low limit. */
+/** A script that runs eraft with a clock that is 10 minutes ahead and a low file descriptor limit. */
 const NEGLECTED = `
   import { execFileSync } from 'node:child_process';
   execFileSync('prlimit', ['--nofile=500', '--pid', String(process.pid)]);
@@ -23,7 +23,7 @@ const NEGLECTED = `
   await import(process.argv[1]);`;
 
 test(
-  'finds a wrong clock, a low limit, a stalled disk, a cut network and dead nodes from one address',
+  'given one endpoint, doctor finds clock skew, a low file limit, a stalled disk, a partition and dead nodes',
   { timeout: TEST_MS },
   (t) =>
     withFolder(async (folder) => {
@@ -34,7 +34,7 @@ test(
         assert.deepEqual([code, stderr, t.signal.aborted], [1, '', false], stdout);
         return stdout;
       };
-      /** Runs the doctor until it reports `code` in a finding whose `part` mentions `values`. */
+      /** Runs `eraft doctor` until it reports a finding with `code` whose `field` mentions `values`. */
       const finds = async (code: string, part: 'what' | 'remedy', ...values: number[]) => {
         for (;;) {
           const { findings } = JSON.parse(await doctor('--json')) as Diagnosis;
@@ -73,7 +73,7 @@ test(
     }),
 );
 
-test('runs every check over TLS, and blames no cluster for a missing token', { timeout: TEST_MS }, () =>
+test('doctor runs every check over TLS, and reports a missing token as an authentication error', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     await eraft(['cert', 'init', '--dir', folder, '127.0.0.1']);
     const tls = { ca: join(folder, 'ca.crt'), cert: join(folder, 'node-1.crt'), key: join(folder, 'node-1.key') };
@@ -86,7 +86,8 @@ test('runs every check over TLS, and blames no cluster for a missing token', { t
     const { stdout, code } = await eraft([...args, '--token', token]);
     const { state, checks } = JSON.parse(stdout) as Diagnosis;
     assert.equal(code, state === 'ok' ? 0 : 1);
-    const isOwn = (name: string): boolean => !['disks', 'files'].includes(name); // those are as this machine is
+    // The results of those two checks depend on the test machine.
+    const isOwn = (name: string): boolean => !['disks', 'files'].includes(name);
     assert.deepEqual(
       checks.filter((check) => check.state === 'unknown' || (isOwn(check.name) && !/ok|note/.test(check.state))),
       [],

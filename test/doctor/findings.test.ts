@@ -1,4 +1,4 @@
-// Each finding, from a healthy cluster with one thing changed.
+// Tests each finding of the doctor, by changing one aspect of a healthy cluster's status.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, SILENCE } from '../../ts/doctor/diagnose.js';
@@ -49,7 +49,7 @@ const FULL = { diskFull: true };
 const RESTLESS = vitals({ elections: 9 });
 const GOOD = tls(300);
 
-/** The state, and the codes in their order. */
+/** Each case has the expected result (the overall state, then the finding codes in order) and the actual diagnosis. */
 const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['ok', of()],
   ['ok', of(GOOD, GOOD, GOOD)],
@@ -95,20 +95,20 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
 ];
 
 for (const [expected, { state, findings }] of CASES) {
-  test(expected, () => {
+  test(`the diagnosis of the matching status is "${expected}"`, () => {
     assert.equal([state, ...findings.map(({ code }) => code)].join(' '), expected);
     assert.doesNotMatch(JSON.stringify(findings), /undefined|NaN|""/);
   });
 }
 
-test('every finding has a case here, and a row in docs/doctor.md', () => {
+test('every finding code has a test case and a row in docs/doctor.md', () => {
   const codesIn = (text: string, pattern: RegExp) => new Set([...text.matchAll(pattern)].map(([, code]) => code));
   const all = codesIn(listFiles('ts/doctor', ['.ts']).map(readText).join(), /code: '(.+)'/g);
   assert.deepEqual(new Set(CASES.flatMap(([expected]) => expected.split(' ').slice(1))), all);
   assert.deepEqual(codesIn(readText('docs/doctor.md'), /^\| \w* ?\| `([a-z-]+)` \|/gm), all);
 });
 
-test('a point adds up the nodes, but for one that has started again', () => {
+test('a trend point sums the rates of all nodes, except a node that has restarted', () => {
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
   const point = pointOf(
     0,
@@ -121,7 +121,7 @@ test('a point adds up the nodes, but for one that has started again', () => {
   );
 });
 
-test('an hour is kept, and stays in order when the clock is set back', () => {
+test('the trend keeps one hour of points, and stays ordered when the clock is set back', () => {
   let points: readonly Point[] = [];
   const add = (seconds: number): void => {
     points = extended(points, [pointOf(seconds * 1000, [], cluster().replicas)]);

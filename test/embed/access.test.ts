@@ -1,4 +1,4 @@
-// One policy decides at every door.
+// Tests that one access policy is enforced for every protocol.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -19,7 +19,7 @@ const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
 
-/** Writes `mine/`, and reads `ours/` too. */
+/** The test user's permissions: read and write under `mine/`, and read under `ours/`. */
 function may(need: Need): boolean {
   if (!('keys' in need)) return false;
   const [first = '', end = ''] = [need.keys.first, need.keys.end].map((key) => Buffer.from(key).toString('latin1'));
@@ -27,7 +27,7 @@ function may(need: Need): boolean {
   return within('mine') || (need.right === 'read' && within('ours'));
 }
 
-storesTest('a policy that refuses closes every door', async (open, dir) => {
+storesTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and join requests', async (open, dir) => {
   const asked = new Set<string>();
   const [port, listen] = [await freePort(), `127.0.0.1:${await freePort()}`];
   const store = await open({ listen, shared: true }, { access: (door) => void asked.add(door) });
@@ -42,7 +42,7 @@ storesTest('a policy that refuses closes every door', async (open, dir) => {
   assert.deepEqual([...asked].sort(), ['http', 'peer', 'shared', 'websocket']);
 });
 
-storesTest('a caller reaches its own keys, and nothing else', async (open) => {
+storesTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {
   const port = await freePort();
   const store = await open({ shared: true }, { access: () => ({ name: 'Ada', may }) });
   await store.put('ours/a', '1');
@@ -96,7 +96,7 @@ storesTest('a caller reaches its own keys, and nothing else', async (open) => {
 });
 
 for (const server of FRONTS) {
-  storesTest(`credentials reach the policy, and the cluster's own rows are no keys: ${server}`, async (open) => {
+  storesTest(`the policy receives the credentials, and key permissions do not cover system keys: ${server}`, async (open) => {
     const port = await freePort();
     const access: AccessPolicy = (_, given) => (given?.secret === 'a:b' ? { name: given.user, may } : undefined);
     await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
@@ -107,7 +107,7 @@ for (const server of FRONTS) {
     const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
     writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
     socket.send(frame);
-    goldenError('write to system rows', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
+    goldenError('write to system keys', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
       decodeError(frameBody(await socket.next())),
     );
   });

@@ -1,4 +1,5 @@
-// A committed entry that this eraft cannot apply: the replica says so and stays; no start of it ends the process.
+// Tests a committed entry that this version cannot apply. The node reports the error and keeps running, so that it does
+// not enter a crash loop.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,7 +17,7 @@ const assertGolden = goldenFile(import.meta.url);
 
 const UNKNOWN_KIND = 99;
 
-/** A folder whose last entry is committed and of a kind that nobody knows. @returns its index */
+/** Creates a store in `dir` whose last entry is committed and has an unknown kind. Returns the index of that entry. */
 async function withForeignEntry(dir: string): Promise<number> {
   const store = await Store.open({ dir, storage: SMALL });
   await store.put('a', '1');
@@ -35,7 +36,7 @@ async function withForeignEntry(dir: string): Promise<number> {
   return index;
 }
 
-test('every call is told which entry cannot be applied, at each start anew', { timeout: TEST_MS }, async (t) => {
+test('with an entry that cannot be applied, every call fails and names the entry, also after a restart', { timeout: TEST_MS }, async (t) => {
   const dir = folder(t);
   const index = await withForeignEntry(dir);
   for (const _ of [1, 2]) {
@@ -51,7 +52,7 @@ test('every call is told which entry cannot be applied, at each start anew', { t
   }
 });
 
-test('eraft serve goes on and tells the reason, until it is stopped', { timeout: TEST_MS }, async (t) => {
+test('with an entry that cannot be applied, eraft serve reports the cause in its status until it is stopped', { timeout: TEST_MS }, async (t) => {
   const dir = folder(t);
   const index = await withForeignEntry(dir);
   const args = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json'];

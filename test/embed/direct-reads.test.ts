@@ -1,4 +1,5 @@
-// A get that memory can answer is answered within the call, where no majority has to be asked. It promises what any read does.
+// Tests cached reads. If a `get` needs no quorum and its value is in memory, it completes within the call. It gives the
+// same guarantees as any other read.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
@@ -13,7 +14,7 @@ function withStore(body: (store: Store) => Promise<void>): Promise<void> {
   });
 }
 
-/** Without the event loop. */
+/** Returns whether `call` was already resolved, without a turn of the event loop. */
 async function isAtOnce(call: Promise<unknown>): Promise<boolean> {
   const later = Symbol('later');
   const first = await Promise.race([call, Promise.resolve(later)]);
@@ -21,12 +22,12 @@ async function isAtOnce(call: Promise<unknown>): Promise<boolean> {
   return first !== later;
 }
 
-describe('reads within the call', { timeout: TEST_MS }, () => {
-  test('they see each write that was answered, are counted, and hand out memory of their own', () =>
+describe('cached reads', { timeout: TEST_MS }, () => {
+  test('a cached read sees every acknowledged write, is counted in the metrics, and returns its own buffer', () =>
     withStore(async (store) => {
       const kv = store.as('utf8', 'utf8');
       for (let i = 0; i < 50; i++) {
-        const value = `${i}`.repeat(i % 5 === 0 ? 100_000 : i); // what is large is written by a thread
+        const value = `${i}`.repeat(i % 5 === 0 ? 100_000 : i); // A background thread applies large values.
         await kv.put('é', value);
         for (let again = 0; again < 2; again++) assert.equal(await kv.get(Buffer.from('é')), value);
       }
@@ -42,14 +43,14 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       assert.equal(await kv.get('a'), undefined);
     }));
 
-  test('a loop that waits for a value lets its writer run', () =>
+  test('a loop that polls a key does not starve the writer', () =>
     withStore(async (store) => {
       await store.put('flag', '');
       setTimeout(() => void store.put('flag', 'set'), 1);
       for (let reads = 0; (await store.get('flag'))?.length === 0; reads++) assert.ok(reads < 50_000_000);
     }));
 
-  test('a crowd of callers is served in batches, and a lone one at once again after it', () =>
+  test('many concurrent readers are served in batches, and a single reader gets cached reads again afterwards', () =>
     withStore(async (store) => {
       await store.put('a', '1');
       const caller = async (): Promise<number> => {
@@ -62,9 +63,9 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       assert.ok((await caller()) >= 18);
     }));
 
-  test('a key whose time has come while the process was busy is not taken from memory', () =>
+  test('a key that expired while the event loop was blocked is not served from the cache', () =>
     withStore(async (store) => {
-      // On a slow machine it may be gone before it is read.
+      // On a slow machine the key may expire before it is read, so retry with a longer TTL.
       let ttlMs = 15;
       do {
         ttlMs *= 2;
@@ -75,7 +76,7 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       assert.equal(await isAtOnce(store.get('brief')), false);
     }));
 
-  test('they see a transaction over several shards as soon as it is answered', () =>
+  test('a read sees a cross-shard transaction as soon as it is acknowledged', () =>
     withStore(async (store) => {
       const kv = store.as('utf8', 'utf8');
       await store.cluster.split('m');
@@ -85,7 +86,7 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       }
     }));
 
-  test('they refuse what any read refuses', () =>
+  test('a cached read fails with the same errors as any other read', () =>
     withStore(async (store) => {
       await store.put('a', '1');
       await assert.rejects(store.get('a', { signal: AbortSignal.abort() }), { code: 'ERAFT_ABORTED' });
@@ -98,7 +99,7 @@ describe('reads within the call', { timeout: TEST_MS }, () => {
       await assert.rejects(store.get('a'), { code: 'ERAFT_CLOSED' });
     }));
 
-  test('in a cluster only stale ones are: the others ask a majority', () =>
+  test('in a cluster, stale reads are served from the cache but linearizable reads are not', () =>
     withFolder(async (dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
       const stores = await Promise.all([1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers })));

@@ -1,4 +1,5 @@
-// Prints how many bytes each kind of call leaves among V8's old objects. A process of its own: node:test keeps track of every promise.
+// Prints how many bytes each kind of call promotes to V8's old generation. It runs in its own process, because
+// node:test tracks every promise, which would distort the result.
 import { setImmediate } from 'node:timers/promises';
 import { getHeapSpaceStatistics } from 'node:v8';
 import { Client } from '../../ts/client.js';
@@ -14,7 +15,7 @@ const OLD_BYTES_MAX = Number(process.argv[3]);
 const oldBytes = (): number =>
   getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
 
-/** Callers are out of step with each other, so that several frames are always on their way. */
+/** Runs `call` repeatedly. Callers are staggered by `turnOffset`, so that several frames are always in flight. */
 async function caller(call: () => Promise<unknown>, turnsLate: number): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
     for (let turns = (turnsLate + round) % 4; turns > 0; turns--) await setImmediate();
@@ -23,8 +24,8 @@ async function caller(call: () => Promise<unknown>, turnsLate: number): Promise<
 }
 
 /**
- * Tries until the result is below the limit. The optimizing compiler also allocates old objects, and on a loaded machine
- * it needs more tries to finish.
+ * Measures the bytes that one call promotes, and retries until the result is below the limit. The optimizing compiler
+ * also allocates in the old generation, and on a loaded machine it needs more tries to finish.
  */
 async function oldBytesOf(call: () => Promise<unknown>): Promise<number> {
   let least = Number.POSITIVE_INFINITY;
@@ -33,7 +34,7 @@ async function oldBytesOf(call: () => Promise<unknown>): Promise<number> {
     const before = oldBytes();
     await Promise.all(Array.from({ length: CALLERS }, (_, i) => caller(call, i)));
     collect(true);
-    collect(true); // what survives twice is old
+    collect(true); // An object that survives two young-generation collections is promoted.
     least = Math.min(least, (oldBytes() - before) / (ROUNDS * CALLERS));
   }
   return least;

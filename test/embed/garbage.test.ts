@@ -1,4 +1,5 @@
-// What a call leaves behind must die young: what grows old is copied twice, and has the whole heap collected while callers wait.
+// The objects of a call must be collected in the young generation. Objects that are promoted are copied twice, and
+// cause full collections that delay callers.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { test } from 'node:test';
@@ -7,10 +8,10 @@ import { promisify } from 'node:util';
 import { TEST_MS, withFolder } from '../support/directories.js';
 
 const PROGRAM = fileURLToPath(new URL('./garbage-program.js', import.meta.url));
-/** A call with its promise takes several times as much. */
+/** The limit per call. A call object with its promise is several times larger. */
 const OLD_BYTES_MAX = 60;
 
-test('calls that are answered do not grow old', { timeout: TEST_MS }, () =>
+test('completed calls are not promoted to the old generation', { timeout: TEST_MS }, () =>
   withFolder(async (dir) => {
     const { stdout } = await promisify(execFile)(process.execPath, ['--expose-gc', PROGRAM, dir, `${OLD_BYTES_MAX}`]);
     for (const bytes of Object.values<number>(JSON.parse(stdout))) assert.ok(bytes < OLD_BYTES_MAX, stdout);

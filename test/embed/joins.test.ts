@@ -1,4 +1,4 @@
-// Stores in services that become a cluster, and replace a lost machine, without a server for clients anywhere.
+// Tests that embedded stores can form a cluster and replace a lost node without any client listener.
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -8,7 +8,7 @@ import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 
-test('a single store grows to three, and a lost one is replaced', { timeout: TEST_MS }, () =>
+test('a single store grows to three voters, and a lost node can be replaced', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const places = await Promise.all([1, 2, 3, 4].map(async () => `127.0.0.1:${await freePort()}`));
     const [first, second, third, fourth] = places as [string, string, string, string];
@@ -18,12 +18,14 @@ test('a single store grows to three, and a lost one is replaced', { timeout: TES
       const [one] = stores as [Store];
       await one.put('k', 'v');
       stores.push(await Store.open({ dir: dir('b'), listen: second, join: first }));
-      stores.push(await Store.open({ dir: dir('c'), listen: third, join: [first, second].join() })); // whoever leads
+      // Either of the two nodes may be the leader.
+      stores.push(await Store.open({ dir: dir('c'), listen: third, join: [first, second].join() }));
       const voters = async (): Promise<number[]> => {
         const nodes = await one.cluster.nodes();
         return nodes.filter(({ role }) => role === 'voter').map(({ id }) => id);
       };
-      while ((await voters()).length < 3) await setImmediate(); // it answers without waiting for anything
+      // The call resolves without I/O, so the loop must yield to the event loop.
+      while ((await voters()).length < 3) await setImmediate();
       await stores.pop()?.close();
       await rm(dir('c'), { recursive: true });
       const last = await Store.open({ dir: dir('c'), listen: fourth, join: second });
@@ -37,7 +39,7 @@ test('a single store grows to three, and a lost one is replaced', { timeout: TES
   }),
 );
 
-test('nobody joins a store that nobody can reach', { timeout: TEST_MS }, () =>
+test('a store without a peer listener rejects join requests', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     await using alone = await Store.open({ dir: join(folder, 'a') });
     const wish = { uid: '1'.repeat(16), address: '127.0.0.1:1', version: '1', levelMin: 1, levelMax: 1 };

@@ -1,4 +1,4 @@
-// A newcomer with a loopback address may join only a cluster that is all on its machine.
+// A node with a loopback address may join a cluster only if all members are on the same machine.
 import assert from 'node:assert/strict';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
 const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
-/** Reserved for documents: no machine has it. */
+/** An address that is reserved for documentation (RFC 5737), and so is never local. */
 const FAR = '203.0.113.7:2470';
 const OWN = Object.values(networkInterfaces())
   .flat()
@@ -24,7 +24,7 @@ const OWN = Object.values(networkInterfaces())
 
 const loopback = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-test('it is refused with advice when a member is on another machine', { timeout: TEST_MS }, () =>
+test('a node with a loopback address cannot join if a member is on another machine', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     await using first = await Store.open({ ...SMALL, dir: join(folder, 'a'), listen: await loopback() });
     const { address } = await first.serve({ listen: await loopback() });
@@ -43,7 +43,7 @@ test('it is refused with advice when a member is on another machine', { timeout:
   }),
 );
 
-test('it is refused at the peer port of another machine, unless it is a member already', { timeout: TEST_MS }, () =>
+test('a node with a loopback address cannot join through a remote peer port unless it is already a member', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const listen = await loopback();
     await using first = await Store.open({ ...SMALL, dir: join(folder, 'a'), listen });
@@ -57,7 +57,7 @@ test('it is refused at the peer port of another machine, unless it is a member a
 );
 
 const skip = OWN === undefined && 'this machine has loopback addresses only';
-test('it joins members that have other addresses of the same machine', { timeout: TEST_MS, skip }, () =>
+test('a node with a loopback address can join members that use another address of the same machine', { timeout: TEST_MS, skip }, () =>
   withFolder(async (folder) => {
     const listen = `${OWN}:${await freePort()}`;
     await using first = await Store.open({ ...SMALL, dir: join(folder, 'a'), listen, insecure: true });

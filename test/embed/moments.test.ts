@@ -1,4 +1,4 @@
-// Several shards at one moment, in real time.
+// Tests point-in-time reads of several shards on a real store.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
@@ -7,7 +7,7 @@ import { withFolder } from '../support/directories.js';
 import { checkStairs, climb, many, scanned, THREE } from '../support/simulated/snapshot-reads.js';
 import { storesTest } from '../support/stores.js';
 
-storesTest('a shared store and Level read several shards at one moment', async (open, dir) => {
+storesTest('an IPC client and the Level adapter read several shards from one snapshot during concurrent writes', async (open, dir) => {
   const holder = await open({ dir, shared: true });
   const other = await open({ dir, shared: true });
   const kv = other.as('utf8', 'utf8');
@@ -29,7 +29,7 @@ storesTest('a shared store and Level read several shards at one moment', async (
 });
 
 for (const splits of ['', 'b']) {
-  test(`a snapshot scan that is aborted and forgotten gives its view back; splits: "${splits}"`, () =>
+  test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
     withFolder(async (dir) => {
       await using store = await Store.open({ dir, storage: { viewsMax: 2 } });
       for (const key of splits) await store.cluster.split(key);
@@ -42,7 +42,7 @@ for (const splits of ['', 'b']) {
     }));
 }
 
-test('conditions that fail on more than an answer holds say that nothing was changed', () =>
+test('if the entries of failed conditions exceed one response, the transaction is reported as not applied', () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     const keys = [...'abcde'];

@@ -1,4 +1,4 @@
-// Replicas get new addresses after members have changed.
+// Tests nodes that restart at new addresses after a membership change.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
@@ -6,7 +6,7 @@ import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 
-test('replicas that have all moved find each other by their options', { timeout: TEST_MS }, () =>
+test('when all nodes change their addresses, they reconnect using the configured peers', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const open = async (ids: readonly number[]): Promise<Store[]> => {
       const places = ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const);
@@ -29,7 +29,7 @@ test('replicas that have all moved find each other by their options', { timeout:
   }),
 );
 
-test('one that moves again and again is found by the others', { timeout: TEST_MS }, () =>
+test('when one node changes its address repeatedly, the others reconnect to it each time', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const place = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
     const ids = [1, 2, 3, 4];

@@ -1,4 +1,4 @@
-// Real folders: last night's copy of one comes back, and a store that must exist.
+// Tests real data directories: rollback to an older copy, the `mustExist` option, and disk usage.
 import assert from 'node:assert/strict';
 import { cp, readdir, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ import { Trio } from './trio.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 for (const shards of [1, 2]) {
-  const name = `an old copy of a folder does not make the cluster forget a confirmed write; ${shards} shards`;
+  const name = `restoring an old copy of a data directory loses no acknowledged write; ${shards} shards`;
   test(name, { timeout: TEST_MS }, () => withFolder((dir) => oldCopy(dir, shards)));
 }
 
@@ -33,12 +33,13 @@ async function oldCopy(dir: string, shards: number): Promise<void> {
   await trio.connected(2, 3);
   await trio.connected(3, 1);
   await trio.close(2);
-  await trio.store(1).put('b', 'confirmed', { timeoutMs: 30_000 }); // by 1 and 3
+  await trio.store(1).put('b', 'confirmed', { timeoutMs: 30_000 }); // Only nodes 1 and 3 have this write.
   await trio.close(1, 3);
   await rm(trio.folder(3), { recursive: true });
   await rename(old, trio.folder(3));
 
-  // 2 never had it, the copy has forgotten it: together they would be a majority without it.
+  // Node 2 never received the write, and the old copy of node 3 lacks it. Without rollback detection, the two would
+  // form a quorum and lose it.
   const noticed = trio.logs('data-loss-suspected');
   await trio.open(2, 3);
   await noticed;
@@ -48,15 +49,15 @@ async function oldCopy(dir: string, shards: number): Promise<void> {
   const text = trio.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await whole;
-  // Shards give up replicas that may have forgotten something, and get others there.
+  // Shards discard replicas that may have lost data, and create new ones on that node. Wait until they are done.
   while ((await trio.store(3).status()).replicas.some(({ problem }) => problem !== undefined)) await setTimeout(5);
   while ((await trio.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
   await trio.close(1);
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
-  await trio.store(3).put('c', 'it votes again', { timeoutMs: 30_000 });
+  await trio.store(3).put('c', 'node 3 votes again', { timeoutMs: 30_000 });
 }
 
-test('a store that must exist is not made', () =>
+test('with mustExist, opening a missing store fails and creates no files', () =>
   withFolder(async (dir) => {
     const path = join(dir, 'mounted', 'data');
     const wrong = Store.open({ dir: path, mustExist: true });
@@ -66,7 +67,7 @@ test('a store that must exist is not made', () =>
     await (await Store.open({ dir: path, mustExist: true })).close();
   }));
 
-test('a store with one key takes little of the disk', () =>
+test('a store with one key uses less than 5 MiB of disk', () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     await store.put('a', '1');

@@ -1,11 +1,11 @@
-// A store that polls (`pollMicros`), in a real event loop.
+// Tests busy polling (`pollMicros`) in a real event loop.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 
 describe('polling', { timeout: TEST_MS }, () => {
-  test('it is off unless asked for; when on, it is counted, and ends by itself', () =>
+  test('busy polling is off by default; when enabled, it is counted in the metrics and stops when idle', () =>
     withFolder(async (dir) => {
       {
         await using store = await Store.open({ dir });
@@ -15,14 +15,14 @@ describe('polling', { timeout: TEST_MS }, () => {
       await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
       while ((await store.metrics()).polledSeconds === 0) {
         // Polling starts after several requests in quick succession. A timer between them would be late under load.
-        for (let i = 0; i < 50; i++) await store.getEntry('a'); // needs a turn, and no disk
+        for (let i = 0; i < 50; i++) await store.getEntry('a'); // Takes a turn of the event loop, but no disk I/O.
         await new Promise((resolve) => setTimeout(resolve, 1));
       }
       const isAwake = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
       while (isAwake()) await new Promise((resolve) => setTimeout(resolve, 1));
     }));
 
-  test('a time that would keep a processor busy for nothing is refused', () =>
+  test('an invalid pollMicros or other storage option fails with ERAFT_CONFIG', () =>
     withFolder(async (dir) => {
       for (const pollMicros of [10_001, -1, 0.5, Number.NaN, '1000' as never]) {
         const message = /\bpollMicros\b.*\b0\b.*\b10000\b/;

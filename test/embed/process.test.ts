@@ -1,11 +1,11 @@
-// A store and the process that it lives in: when it ends, how it may end, and what is left.
+// Tests how a store interacts with its process: when the process exits, and which data survives an exit or a kill.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
 import { Child, TEST_MS, withFolder } from '../support/directories.js';
 
 describe('a store in a process', { timeout: TEST_MS }, () => {
-  test('idle, it lets the process end', () =>
+  test('an idle store lets the process exit', () =>
     withFolder(async (dir) => {
       const child = new Child('idle', dir);
       assert.equal(await child.firstLine(), 'written');
@@ -14,7 +14,7 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
       assert.equal(await store.as('utf8', 'utf8').get('idle'), '1');
     }));
 
-  test('what is awaited keeps it alive: open, ready, a write, close', () =>
+  test('a pending open(), ready(), write or close() keeps the process alive', () =>
     withFolder(async (dir) => {
       const child = new Child('waits', dir);
       const lines: string[] = [];
@@ -23,7 +23,7 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
     }));
 
-  test('process.exit() with an open store and calls under way is clean, and loses nothing acknowledged', () =>
+  test('process.exit() with calls in flight exits cleanly and loses no acknowledged write', () =>
     withFolder(async (dir) => {
       const child = new Child('exits', dir);
       assert.deepEqual(await child.exit(), { code: 7, signal: null });
@@ -32,7 +32,7 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
       assert.equal((await store.getEntry('exit99'))?.value.length, 1000);
     }));
 
-  test('killed under load, it has every acknowledged write, each once', () =>
+  test('after SIGKILL under load, every acknowledged write is applied exactly once', () =>
     withFolder(async (dir) => {
       let acknowledged = 0;
       for (let round = 1; round <= 3; round += 1) {
@@ -48,7 +48,7 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
         await using store = await Store.open({ dir });
         const kv = store.as('utf8', 'utf8');
         for (let n = 1; n <= seen; n += 1) assert.equal(await kv.get(`k${n}`), `v${n}`);
-        // The one that was under way at each kill may or may not have happened.
+        // The write that was in flight at each kill may or may not have been applied.
         const count = Number(await kv.get('count'));
         assert.ok(count >= acknowledged && count <= acknowledged + round, `${count} of ${acknowledged}`);
         const log = (await kv.get('log'))?.length ?? 0;
@@ -56,14 +56,14 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
       }
     }));
 
-  test('what its logger and listeners throw does not end the replica', () =>
+  test('an exception from the logger or a listener does not stop the node', () =>
     withFolder(async (dir) => {
       const child = new Child('throws', dir);
       assert.match(await child.firstLine(), /^(listener,)?logger$/);
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
     }));
 
-  test('the folder has one opener: not a second process, thread or store', () =>
+  test('an open data directory is locked against other processes, threads and stores', () =>
     withFolder(async (dir) => {
       const holder = new Child('holds', dir);
       await holder.firstLine();

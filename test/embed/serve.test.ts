@@ -1,4 +1,4 @@
-// An embedded replica is a whole server.
+// Tests `store.serve()`, which makes an embedded node a full server.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -14,7 +14,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const ANY = { listen: '127.0.0.1:0' };
 
-storesTest('the command line and monitoring reach it until the store is closed', async (open, dir) => {
+storesTest('the CLI and the metrics endpoint work against an embedded server until the store is closed', async (open, dir) => {
   const store = await open();
   await store.put('k', 'v');
   const { address } = await store.serve(ANY);
@@ -33,7 +33,7 @@ storesTest('the command line and monitoring reach it until the store is closed',
   await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
 });
 
-storesTest('what is unsafe or cannot work is refused, and the store serves afterwards', async (open, dir) => {
+storesTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);
   const refused = (options: object, message: RegExp) =>
     assert.rejects(store.serve(options as ServeOptions), { code: 'ERAFT_CONFIG', message });
@@ -51,7 +51,7 @@ storesTest('what is unsafe or cannot work is refused, and the store serves after
   await assert.rejects(fetch(`http://${listen}/health`));
 });
 
-storesTest('peers and clients learn an address that comes late', async (open, dir) => {
+storesTest('when a node starts serving later, peers and clients discover its address', async (open, dir) => {
   const ids = [1, 2, 3];
   const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`])));
   const stores = await Promise.all(ids.map((id) => open({ dir: join(dir, `${id}`), id, peers })));

@@ -1,4 +1,4 @@
-// Shards of an embedded store, as a program sees and changes them.
+// Tests the shard administration API of an embedded store.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
@@ -6,7 +6,7 @@ import { withFolder } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 import { Trio } from './trio.js';
 
-test('a store alone is split; its shards say which keys they have', { timeout: 60_000 }, () =>
+test('a standalone store can be split, and reports the key range of each shard', { timeout: 60_000 }, () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir, labels: { machine: 'm1', zone: 'a' } });
     const { cluster } = store;
@@ -37,7 +37,7 @@ test('a store alone is split; its shards say which keys they have', { timeout: 6
   }),
 );
 
-test('wrong arguments are refused before anybody is asked', { timeout: 60_000 }, () =>
+test('the shard API rejects invalid arguments before it sends a request', { timeout: 60_000 }, () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     const { cluster } = store;
@@ -51,10 +51,10 @@ test('wrong arguments are refused before anybody is asked', { timeout: 60_000 },
   }),
 );
 
-test('a change that nobody waits for any more may still be made, and says so', { timeout: 60_000 }, () =>
+test('a shard change that times out, is aborted or is interrupted by close() has an unknown outcome', { timeout: 60_000 }, () =>
   withFolder(async (dir) => {
     const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-    const store = await Store.open({ dir, id: 1, peers }); // 2 never comes, so nobody leads
+    const store = await Store.open({ dir, id: 1, peers }); // Node 2 never starts, so no leader is elected.
     const fate = async (asked: Promise<unknown>): Promise<unknown> => {
       const error = await asked.catch((reason: unknown) => reason);
       return EraftError.is(error) ? [error.code, error.outcome] : error;
@@ -73,7 +73,7 @@ test('a change that nobody waits for any more may still be made, and says so', {
   }),
 );
 
-test('a node that lags behind many quick splits loses none of its shards', { timeout: 120_000 }, () =>
+test('during many rapid splits, every shard keeps its three replicas', { timeout: 120_000 }, () =>
   withFolder(async (dir) => {
     const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
     await using trio = new Trio(dir, { 1: await address(), 2: await address(), 3: await address() });

@@ -1,4 +1,4 @@
-// The holder of a shared folder ends in every way, while another process is at work.
+// Tests each way in which the owner of a shared directory can exit while another process is using it.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import cluster from 'node:cluster';
@@ -16,23 +16,23 @@ const ENDS: Record<string, (dir: string) => [sharer: EventEmitter, end: () => un
     const child = fork(SHARER, [dir]);
     return [child, () => child.kill('SIGKILL')];
   },
-  'has nothing left to do': (dir) => {
+  'exits normally': (dir) => {
     const child = fork(SHARER, [dir]);
     return [child, () => child.connected && child.disconnect()];
   },
-  'is a worker of node:cluster, and killed': (dir) => {
+  'is a node:cluster worker and is killed': (dir) => {
     cluster.setupPrimary({ exec: SHARER, args: [dir] });
     const worker = cluster.fork();
     return [worker, () => worker.process.kill('SIGKILL')];
   },
-  'is a thread, and terminated': (dir) => {
+  'is a thread and is terminated': (dir) => {
     const worker = new Worker(SHARER, { argv: [dir] });
     return [worker, () => worker.terminate()];
   },
 };
 
 for (const [how, start] of Object.entries(ENDS)) {
-  storesTest(`writes happen once, and watches and locks go on, when the holder ${how}`, async (open, dir) => {
+  storesTest(`writes are applied once, and watches and locks survive, when the owner ${how}`, async (open, dir) => {
     const [holder, end] = start(dir);
     using _ = { [Symbol.dispose]: end };
     assert.equal((await once(holder, 'message'))[0], true);
@@ -51,7 +51,8 @@ for (const [how, start] of Object.entries(ENDS)) {
     const told: number[] = [];
     const write = async (turns: number): Promise<void> => {
       while (!store.holdsFolder) {
-        for (let i = 0; i < turns; i++) await setImmediate(); // so that several batches are under way
+        // Staggers the writers, so that several batches are in flight.
+        for (let i = 0; i < turns; i++) await setImmediate();
         told.push((await store.increment('n')).value);
       }
     };
@@ -65,7 +66,7 @@ for (const [how, start] of Object.entries(ENDS)) {
   });
 }
 
-storesTest('processes that start together agree on a holder, and all end by themselves', async (open, dir) => {
+storesTest('of several processes that start together, exactly one becomes the owner, and all exit normally', async (open, dir) => {
   const children = Array.from({ length: 4 }, () => fork(SHARER, [dir]));
   const exits = Promise.all(children.map(async (child) => (await once(child, 'exit'))[0]));
   const holds = await Promise.all(children.map(async (child) => (await once(child, 'message'))[0]));

@@ -1,4 +1,4 @@
-// Stores that share a folder, within one process. Deaths and exits: shared-processes.test.ts.
+// Tests stores that share a data directory within one process. shared-processes.test.ts covers crashes and exits.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdir, rename, rm, stat } from 'node:fs/promises';
@@ -18,7 +18,7 @@ const failure = (store: Store) => new Promise<EraftError>((resolve) => store.onc
 
 for (const name of ['short', 'long-'.repeat(40)]) {
   storesTest(
-    `of many that open at once one holds it, and the next when that closes: ${name.length} letters`,
+    `of stores that open together, one is the owner, and another takes over when it closes; name length ${name.length}`,
     async (open, folder) => {
       const dir = join(folder, name);
       const stores = new Set(await Promise.all(Array.from({ length: 6 }, () => open({ dir, shared }))));
@@ -45,13 +45,13 @@ for (const name of ['short', 'long-'.repeat(40)]) {
   );
 }
 
-storesTest('a store that does not hold the folder can do the same', async (open) => {
+storesTest('an IPC client supports the same calls as the owner', async (open) => {
   const [holder, other] = [await open({ shared }), await open({ shared })];
   await other.ready();
   for (const fact of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(other[fact], holder[fact]);
   const value = seededBytes(1 << 20);
   await other.put('large', value);
-  const reads = Array.from({ length: 24 }, () => other.get('large')); // more than may be unread
+  const reads = Array.from({ length: 24 }, () => other.get('large')); // The responses exceed the limit on unread bytes.
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
   assert.equal(other.peek('large'), null);
   assert.equal((await other.metrics()).commitIndex, (await holder.metrics()).commitIndex);
@@ -60,7 +60,7 @@ storesTest('a store that does not hold the folder can do the same', async (open)
 });
 
 storesTest(
-  'the next holder serves at the same address, and leads all shards without an election timeout',
+  'a new owner serves at the same address, and leads all shards without waiting for an election timeout',
   async (open) => {
     const options = { shared, electionTimeoutMs: 600_000 };
     const [holder, other] = [await open(options), await open(options)];
@@ -74,7 +74,7 @@ storesTest(
   },
 );
 
-storesTest('a replica of a cluster is shared', async (open, dir) => {
+storesTest('the data directory of a cluster member can be shared', async (open, dir) => {
   const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
   const [holder, other] = [await open({ shared, id: 1, peers }), await open({ shared, id: 1, peers })];
   await assert.rejects(other.ready({ timeoutMs: 1 }), { code: 'ERAFT_UNAVAILABLE' });
@@ -85,12 +85,12 @@ storesTest('a replica of a cluster is shared', async (open, dir) => {
   assert.equal((await other.increment('n')).value, 2);
 });
 
-storesTest('a rehearsal works, and writes no file', async (_, dir) => {
+storesTest('the warm-up completes and writes no files', async (_, dir) => {
   await rehearse(dir);
   assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });
 
-storesTest('all have to share', async (open) => {
+storesTest('a directory cannot be opened as shared and as exclusive at the same time', async (open) => {
   const alone = await open();
   await assert.rejects(open({ shared, timeoutMs: 50 }), { code: 'ERAFT_DATA_LOCKED', message: /shared: true/ });
   await alone.close();
@@ -98,7 +98,7 @@ storesTest('all have to share', async (open) => {
   await assert.rejects(open(), { code: 'ERAFT_DATA_LOCKED' });
 });
 
-storesTest('garbage ends its own connection alone', async (open, dir) => {
+storesTest('malformed IPC data closes only its own connection', async (open, dir) => {
   const [, other] = [await open({ shared }), await open({ shared })];
   for (const garbage of ['\xff\xff\xff\xff', '\0\0\0\0', '\x02\0\0\0\0{', '\x01\0\0\0\x02']) {
     const socket = connect(join(dir, 'shared/socket')).resume();
@@ -108,7 +108,7 @@ storesTest('garbage ends its own connection alone', async (open, dir) => {
   await other.put('k', 'v');
 });
 
-storesTest('a replica that fails does so for all', async (open, dir) => {
+storesTest('when the node fails, the owner and all IPC clients fail', async (open, dir) => {
   const [holder, other] = [await open({ shared }), await open({ shared })];
   await using _keepsAlive = await holder.serve({ listen: `127.0.0.1:${await freePort()}` });
   await Promise.all([failure(holder), failure(other), rm(join(dir, 'LOCK'))]);
@@ -117,7 +117,7 @@ storesTest('a replica that fails does so for all', async (open, dir) => {
 });
 
 for (const code of ['ERAFT_DATA_MISSING', 'ERAFT_WRONG_CLUSTER']) {
-  storesTest(`nobody goes on with another store in the same place: ${code}`, async (open, folder) => {
+  storesTest(`if the data directory is replaced during a takeover, calls fail with ${code}`, async (open, folder) => {
     const dir = join(folder, 'data');
     let meanwhile = Promise.resolve();
     const environment = { openStorage: (options: StorageOptions) => meanwhile.then(() => openStorage(options)) };

@@ -1,4 +1,5 @@
-// One of the processes, workers of node:cluster or threads of shared-processes.test.ts. It ends when its parent lets go of it.
+// The child of shared-processes.test.ts. It runs as a process, a node:cluster worker or a thread, reports whether it
+// owns the directory, and exits when its parent disconnects.
 import { parentPort } from 'node:worker_threads';
 import { Store } from '../../ts/index.js';
 

@@ -1,4 +1,4 @@
-// A disk that others fill: what is confirmed can be read all the time, and written to again as soon as there is space.
+// Tests a disk that another program fills. Acknowledged writes stay readable, and writes resume when space is freed.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -10,14 +10,14 @@ import { promisify } from 'node:util';
 
 const CHILD = fileURLToPath(new URL('./small-disk.js', import.meta.url));
 
-test('reads go on while the disk is full, and writes when it is not any more', async () => {
+test('reads succeed while the disk is full, and writes resume after space is freed', async () => {
   const disk = mkdtempSync(join(tmpdir(), 'eraft-disk-'));
-  // A mount that nobody else sees, and that ends with the process.
+  // The tmpfs is mounted in a private namespace, so it disappears when the process exits.
   const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1"';
   try {
     const run = ['-rm', 'bash', '-c', command, 'bash', disk, process.execPath, CHILD];
     const { stdout } = await promisify(execFile)('unshare', run, { timeout: 100_000 });
-    assert.equal(stdout, 'all is well\n');
+    assert.equal(stdout, 'ok\n');
   } finally {
     rmSync(disk, { recursive: true });
   }

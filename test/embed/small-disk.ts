@@ -1,4 +1,5 @@
-// What small-disk.test.ts runs with a small disk of its own, mounted at the folder it is given: somebody else fills it.
+// The child process of small-disk.test.ts. It receives the mount point of a small disk, opens a store there, and fills
+// the disk with an unrelated file.
 import assert from 'node:assert/strict';
 import { appendFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,12 +9,12 @@ import { Store } from '../../ts/embed/store.js';
 const VALUE = 'x'.repeat(50_000);
 const MIB = 1024 * 1024;
 
-const disk = process.argv[2] ?? assert.fail('which disk?');
-const others = join(disk, 'somebody else');
+const disk = process.argv[2] ?? assert.fail('missing argument: the mount point of the disk');
+const others = join(disk, 'filler');
 const storage = { segmentBytes: 32 * MIB, memtableBytes: 4 * MIB };
 await using store = await Store.open({ dir: join(disk, 'store'), storage });
 
-/** Takes all the space that there is now. */
+/** Uses up all free space on the disk. */
 function fill(): void {
   const bytes = Buffer.alloc(MIB);
   try {
@@ -38,7 +39,7 @@ async function writeUntilFull(): Promise<void> {
 
 await writeUntilFull();
 assert.ok(written >= 200, `only ${written} writes before the disk was full`);
-// Of what is confirmed, the newest part was only in memory when the disk was found to be full.
+// The newest acknowledged writes had been applied only in memory when the disk became full.
 for (const n of [0, written >> 1, written - 1]) {
   const value = await store.as('utf8', 'utf8').get(`key-${n}`);
   assert.equal(value, VALUE, `key ${n} of ${written}`);
@@ -52,4 +53,4 @@ for (let attempt = 1; ; attempt++) {
     assert.ok(EraftError.is(error) && error.retryable && attempt < 5, String(error));
   }
 }
-process.stdout.write('all is well\n');
+process.stdout.write('ok\n');

@@ -1,4 +1,4 @@
-// The embedded store: every method of KeyValue on a real one, and its life from open to close.
+// Tests the embedded store: every `KeyValue` method on real storage, and the lifecycle from open to close.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
@@ -25,7 +25,7 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 describe('KeyValue on a store', { timeout: TEST_MS }, () => {
-  test('put, get, has, delete; revisions rise', () =>
+  test('get and has reflect each put and delete, and revisions increase', () =>
     withStore(async (store, kv) => {
       const first = await kv.put('a', '1');
       assert.equal(first.previous, undefined);
@@ -44,7 +44,7 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       assert.equal(empty.buffer.byteLength, 0);
     }));
 
-  test('getMany answers in order, of one moment', () =>
+  test('getMany returns entries in the order of the requested keys', () =>
     withStore(async (_, kv) => {
       await Promise.all([kv.put('x', '1'), kv.put('y', '2')]);
       const entries = await kv.getMany(['y', 'none', 'x', 'y']);
@@ -55,7 +55,7 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       assert.deepEqual(await kv.getMany([]), []);
     }));
 
-  test('append and increment', () =>
+  test('append and increment return the new length or value, and a failed increment changes nothing', () =>
     withStore(async (_, kv) => {
       assert.equal((await kv.append('l', 'ab')).length, 2);
       assert.equal((await kv.append('l', 'c')).length, 3);
@@ -67,7 +67,7 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       assert.equal(await kv.get('n'), '-4');
     }));
 
-  test('compareAndSwap and transact: a failed condition is an answer', () =>
+  test('compareAndSwap and transact resolve with ok: false when a condition fails', () =>
     withStore(async (_, kv) => {
       const made = await kv.compareAndSwap({ key: 'k', exists: false }, 'v1');
       assert.equal(made.ok, true);
@@ -95,7 +95,7 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       assert.equal(await kv.get('a'), '1!');
     }));
 
-  test('scan, both ways, by pages, over a snapshot; deleteRange', () =>
+  test('scan and deleteRange respect bounds, direction and limits, and a snapshot scan ignores later deletes', () =>
     withStore(async (store, kv) => {
       const keys = Array.from({ length: 500 }, (_, i) => `k${String(i).padStart(3, '0')}`);
       await Promise.all(keys.map((key) => kv.put(key, `value of ${key}`)));
@@ -127,13 +127,13 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       );
     }));
 
-  test('stale reads, and reads at least as new as a revision', () =>
+  test('a stale read with minRevision sees the write of that revision', () =>
     withStore(async (_, kv) => {
       const { revision } = await kv.put('a', '1');
       assert.equal(await kv.get('a', { consistency: 'stale', minRevision: revision }), '1');
     }));
 
-  test('what a caller gets wrong rejects, and never throws', () =>
+  test('an invalid call rejects instead of throwing', () =>
     withStore(async (store, kv) => {
       await assert.rejects(kv.put('', 'x'), { code: 'ERAFT_KEY_EMPTY' });
       await assert.rejects(store.get(new Uint8Array(LIMITS.keyBytesMax + 1)), { code: 'ERAFT_KEY_TOO_LARGE' });
@@ -148,7 +148,7 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       await store.put('k', new Uint8Array(LIMITS.valueBytesMax));
     }));
 
-  test('thousands of calls of one turn', () =>
+  test('20,000 calls in one turn all complete with the correct results', () =>
     withStore(async (_, kv) => {
       const writes = await Promise.all(Array.from({ length: 20_000 }, (_, i) => kv.put(`k${i}`, `${i}`)));
       assert.equal(new Set(writes.map((each) => each.revision)).size, 20_000);
@@ -157,8 +157,8 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
     }));
 });
 
-describe('the life of a store', { timeout: TEST_MS }, () => {
-  test('opens a new folder, is ready, and has everything when it is opened again', () =>
+describe('store lifecycle', { timeout: TEST_MS }, () => {
+  test('a store creates a missing directory, and keeps its data and revisions when it is reopened', () =>
     withFolder(async (dir) => {
       const path = join(dir, 'not', 'there', 'yet');
       const store = await Store.open({ dir: path });
@@ -184,7 +184,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       await again.close();
     }));
 
-  test('close waits for what was called, and rejects what comes later', () =>
+  test('close() waits for pending calls and rejects later ones', () =>
     withFolder(async (dir) => {
       const store = await Store.open({ dir });
       const writes = Array.from({ length: 100 }, (_, i) => store.put(`k${i}`, 'x'));
@@ -200,7 +200,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       assert.equal((await collect(again.scan({ keysOnly: true }))).length, 100);
     }));
 
-  test('a view shares the store, and closing it closes the store', () =>
+  test('a typed handle shares its store, and closing it closes the store', () =>
     withFolder(async (dir) => {
       const store = await Store.open({ dir });
       const view = store.as('utf8', 'bytes').as('utf8', 'utf8');
@@ -211,7 +211,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       await (await Store.open({ dir })).close();
     }));
 
-  test('peek answers at once, from memory', () =>
+  test('getCached returns a cached value synchronously and throws on an invalid key', () =>
     withStore(async (store, kv) => {
       assert.equal(await kv.get('none'), undefined);
       assert.equal(store.peek('none'), undefined);
@@ -223,7 +223,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       assert.throws(() => store.peek(undefined as unknown as string), TypeError);
     }));
 
-  test('tells its leader and its state', () =>
+  test('a store that becomes leader emits leader and state events', () =>
     withFolder(async (dir) => {
       const store = await Store.open({ dir });
       const roles: string[] = [];
@@ -235,7 +235,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       assert.ok(roles.length === 0 || roles.includes('leader'));
     }));
 
-  test('status names the one replica', () =>
+  test('the status of a standalone store lists one node, which is the leader', () =>
     withStore(async (store) => {
       await store.ready();
       const status = await store.status();
@@ -243,7 +243,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       assert.equal(status.replicas[0]?.role, 'leader');
     }));
 
-  test('options that make no sense are refused', async () => {
+  test('open() rejects invalid options', async () => {
     await assert.rejects(Store.open(undefined as unknown as { dir: string }), TypeError);
     await assert.rejects(Store.open({ dir: '' }), TypeError);
     await withFolder(async (dir) => {
@@ -253,7 +253,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
     });
   });
 
-  test('three stores are a cluster: any takes any call, and two go on without the third', () =>
+  test('in a cluster of three stores, each serves all calls, and two keep working without the third', () =>
     withFolder(async (dir) => {
       const ports = await Promise.all([1, 2, 3].map(freePort));
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
@@ -283,7 +283,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       }
     }));
 
-  test('one that waits for its peers says for whom, in every error', () =>
+  test('while its peers are unreachable, each error of a store names their addresses', () =>
     withFolder(async (dir) => {
       const ports = await Promise.all([1, 2, 3].map(freePort));
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
@@ -293,7 +293,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       for (const [i, call] of ['ready', 'put', 'get'].entries()) {
         const { message } = (results[i] as PromiseRejectedResult).reason;
         assertMentions(message, ...Object.values(peers).slice(1));
-        // The reason in parentheses depends on how far the attempts to connect have come.
+        // The reason in parentheses depends on the progress of the connection attempts, so it is masked.
         assertGolden(
           `${call} without peers`,
           message.replaceAll(/\(127\.0\.0\.1:(?:[^()]|\([^()]*\))*\)/g, '(<peer>)'),
@@ -301,7 +301,7 @@ describe('the life of a store', { timeout: TEST_MS }, () => {
       }
     }));
 
-  test('an option that nobody reads is refused, with the one that was meant', async () => {
+  test('open() rejects an unknown option and suggests the intended one', async () => {
     const wrong: [object, string][] = [
       [{ dri: 'x' }, 'misspelled option'],
       [{ cacheBytes: 1 }, 'option outside of storage'],

@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises';
 import type { Logger } from '../../ts/base/logger.js';
 import { Store } from '../../ts/index.js';
 
-/** Three stores of one cluster, which come and go. */
+/** A cluster of three embedded stores that a test can open and close individually. */
 export class Trio {
   readonly #dir: string;
   readonly #peers: Record<number, string>;
@@ -48,6 +48,7 @@ export class Trio {
     });
   }
 
+  /** Resolves when node `id` reports a connection to node `to`. */
   async connected(id: number, to: number): Promise<void> {
     for (;;) {
       const { replicas } = await this.store(id).status();

@@ -1,4 +1,5 @@
-// An option that is not known is refused: ignored, it would let a write happen without its condition.
+// Unknown options must be rejected. If an option such as Redis's `NX` were ignored, a conditional write would be
+// applied unconditionally.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
@@ -8,7 +9,7 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('no call takes an option that it does not know', { timeout: TEST_MS }, () =>
+test('every method rejects an unknown option with a TypeError', { timeout: TEST_MS }, () =>
   withFolder(async (dir) => {
     await using store = await Store.open({ dir });
     const kv = store.as('utf8', 'utf8');

@@ -1,4 +1,4 @@
-// A value that is no text, where a view of text meets it in the answer to a write.
+// Tests a write on a UTF-8 typed handle whose result contains a value that is not valid UTF-8.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
@@ -9,7 +9,7 @@ import { goldenErrors } from '../support/messages.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test(
-  'a failed condition on it says that nothing was changed, and other calls get their own results',
+  'a failed condition on a non-UTF-8 value is reported as not applied, and does not affect other calls',
   { timeout: TEST_MS },
   () =>
     withFolder(async (dir) => {

@@ -1,4 +1,4 @@
-// Embedded stores when their service is deployed with the next version of eraft: as docs/upgrades.md says.
+// Tests upgrading embedded stores to the next version of eraft, following docs/upgrades.md.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
@@ -17,12 +17,13 @@ async function nextVersion(folder: string): Promise<Eraft> {
 }
 
 async function untilAbove(level: number, store: Store): Promise<void> {
-  while (((await store.status()).featureLevel ?? 0) <= level) await setImmediate(); // it answers without waiting for anything
+  // The call resolves without I/O, so the loop must yield to the event loop.
+  while (((await store.status()).featureLevel ?? 0) <= level) await setImmediate();
 }
 
 const refused = { code: 'ERAFT_VERSION', message: new RegExp(NEXT_VERSION) };
 
-test('a single store goes on with the next version, and not with the old one after that', { timeout: TEST_MS }, () =>
+test('a standalone store opens with the next version, and then rejects the old version', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const dir = join(folder, 'data');
     const old = await Store.open({ dir });
@@ -39,7 +40,7 @@ test('a single store goes on with the next version, and not with the old one aft
   }),
 );
 
-test('replicas in services are upgraded one service after the other', { timeout: TEST_MS }, () =>
+test('in a rolling upgrade, the feature level rises only after all nodes are upgraded', { timeout: TEST_MS }, () =>
   withFolder(async (folder) => {
     const next = await nextVersion(folder);
     const ids = [1, 2, 3];

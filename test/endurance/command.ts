@@ -1,12 +1,12 @@
-// npm run test:endurance -- [--minutes 120] [--seed N]
+// Entry point of the endurance test: npm run test:endurance -- [--minutes 120] [--seed N]
 import { parseArgs } from 'node:util';
 import { amountOf, judge } from '../../bench/soak/verdict.js';
 import { SEED } from '../support/seeds.js';
 import { endure } from './endurance.js';
 
-/** Long enough for clients to leave a silent node, and for its shards to be far behind. */
+/** Long enough for clients to fail over from an unresponsive node, and for its replicas to fall far behind. */
 const FAULT_MS_MAX = 30_000;
-/** Tables and connections come and go. */
+/** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
 const DESCRIPTORS_SLACK = 32;
 
 const { values } = parseArgs({ options: { minutes: { type: 'string', default: '120' }, seed: { type: 'string' } } });
@@ -14,9 +14,9 @@ const seed = Number(values.seed ?? SEED);
 const minutes = Number(values.minutes);
 const tell = (line: string): void => void process.stdout.write(`${line}\n`);
 
-tell(`the same events again: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
+tell(`to replay these events: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
 const samples = await endure({ seed, minutes, faultMsMax: FAULT_MS_MAX, tell });
-tell('nothing was lost, and no user has met an error');
+tell('no data was lost, and no client saw an error');
 
 const warm = samples.slice(Math.ceil(samples.length / 4));
 for (const name of ['nodeBytes', 'usersBytes'] as const) {
@@ -25,5 +25,5 @@ for (const name of ['nodeBytes', 'usersBytes'] as const) {
   if (verdict === 'drift') process.exitCode = 1;
 }
 const [first = 0, last = 0] = [warm[0]?.nodeDescriptors, warm.at(-1)?.nodeDescriptors];
-tell(`nodeDescriptors: from ${first} to ${last}`);
+tell(`file descriptors of the node: from ${first} to ${last}`);
 if (last > first + DESCRIPTORS_SLACK) process.exitCode = 1;

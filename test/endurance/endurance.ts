@@ -1,4 +1,4 @@
-// A week in a day: five nodes and eight shards serve their users, while one thing after the other goes wrong.
+// The endurance test: five nodes with eight shards serve continuous workloads while faults are injected one at a time.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readdirSync } from 'node:fs';
@@ -14,14 +14,20 @@ import { SHARDS, Users } from './users.js';
 
 export interface Plan {
   readonly seed: number;
-  /** Rounds are begun for so long, and one at least. Each has every kind of event. */
+  /**
+   * New rounds start until this time has passed, and at least one round runs. Each round has one event of every kind.
+   */
   readonly minutes: number;
-  /** Of a fault. It lasts at least until the users have got on in spite of it. */
+  /**
+   * The upper bound of a fault's random duration. A fault also lasts until the workloads have made progress despite it.
+   */
   readonly faultMsMax: number;
   readonly tell: (line: string) => void;
 }
 
-/** After a round. The first machine is never restarted once it is upgraded, so that a leak shows. */
+/**
+ * Resource usage after a round. The sampled node is never restarted after its upgrade, so that a leak becomes visible.
+ */
 export interface Sample {
   readonly nodeBytes: number;
   readonly nodeDescriptors: number;
@@ -30,7 +36,11 @@ export interface Sample {
 
 const CLIENTS = 3;
 
-/** @throws the first wrong answer, error or standstill */
+/**
+ * Runs the endurance test, and returns one sample per round.
+ *
+ * @throws On the first wrong result, client error or stall.
+ */
 export async function endure(plan: Plan): Promise<Sample[]> {
   const samples: Sample[] = [];
   await withFolder(async (folder) => {
@@ -71,10 +81,10 @@ async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]
         .then(() => settled(scene))
         .then(() => users.progress()),
     );
-    plan.tell(`${minutes().toFixed(1)} min  ${name}; longest steps, ms: ${users.takeLongest()}`);
+    plan.tell(`${minutes().toFixed(1)} min  ${name}; slowest operations in ms: ${users.takeLongest()}`);
   };
 
-  await happen('founded', async () => {
+  await happen('bootstrapped', async () => {
     await operator.cluster.setVoters(MACHINES);
     for (const place of SHARDS.slice(1)) await operator.cluster.split(place);
     await users.start(clients);
@@ -89,14 +99,14 @@ async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]
     samples.push(sampleOf(elder.server?.pid ?? 0));
     plan.tell(`${users.steps} steps; ${JSON.stringify(samples.at(-1))}`);
   } while (minutes() < plan.minutes);
-  await watched('the end', users, compare(scene));
+  await watched('final verification', users, compare(scene));
   return samples;
 }
 
-/** Ends as soon as a user fails, or when nothing comes of it. */
+/** Awaits `work`. Throws as soon as a workload fails, or after `EVENT_TIMEOUT_MS`. */
 async function watched(name: string, users: Users, work: Promise<void>): Promise<void> {
   const over = new AbortController();
-  const late = delay(EVENT_MS_MAX, undefined, over).then(() => assert.fail('the cluster does not get over it'));
+  const late = delay(EVENT_MS_MAX, undefined, over).then(() => assert.fail('the cluster did not recover in time'));
   try {
     await Promise.race([work, users.failed, late]);
   } catch (cause) {

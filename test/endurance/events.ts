@@ -1,4 +1,5 @@
-// What happens to a cluster in a week. One thing at a time: each is something that clients should not notice.
+// The faults and maintenance operations of the endurance test. They run one at a time, and none may cause a client
+// error.
 import assert from 'node:assert/strict';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,14 +15,16 @@ export interface Scene {
   readonly site: Site;
   readonly users: Users;
   readonly operator: Client;
-  /** Resolves when a fault has lasted long enough. */
+  /** Resolves when the current fault has lasted long enough and should be healed. */
   endure(): Promise<void>;
 }
 
 export const EVENT_MS_MAX = 4 * PATIENCE_MS;
 const LOOK_MS = 200;
 
-/** Resolves when all nodes vote, and every shard is on three of them that keep up. */
+/**
+ * Waits until all nodes are reachable voters that have caught up, every shard has three voters, and no disk is full.
+ */
 export async function settled({ site, operator }: Scene): Promise<void> {
   for (; ; await delay(LOOK_MS)) {
     const [{ replicas, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
@@ -42,13 +45,13 @@ const afflict =
     end();
   };
 
-/** They leave the process alive. */
+/** Events that leave the node's process running. The keys are the names in the log. */
 export const MISHAPS = {
-  'cut off': afflict('cut'),
+  'partitioned': afflict('cut'),
   'disk full': afflict('full'),
   'disk stalled': afflict('stall'),
 
-  async 'lost its link to the next one'({ site, endure }: Scene, machine: Machine): Promise<void> {
+  async 'partitioned from the next node'({ site, endure }: Scene, machine: Machine): Promise<void> {
     const next = site.machines[(site.machines.indexOf(machine) + 1) % MACHINES];
     assert.ok(next);
     const ends = [site.afflict(machine, `cut-${next.peerPort}`), site.afflict(next, `cut-${machine.peerPort}`)];
@@ -76,12 +79,12 @@ export const MISHAPS = {
     await withRestored(site, operator, async (kv) => {
       for (const [i, entry] of (await kv.getMany(COUNTERS)).entries())
         assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTERS[i]}`);
-      assert.equal(await sumByGetMany(kv), 0, 'the sum of all accounts in the backup');
+      assert.equal(await sumByGetMany(kv), 0, 'the balances in the backup must sum to 0');
     });
   },
 };
 
-/** They end the process. */
+/** Events that kill the node's process. */
 export const LOSSES = {
   async killed(scene: Scene, machine: Machine): Promise<void> {
     await machine.server?.stop('SIGKILL');
@@ -93,11 +96,12 @@ export const LOSSES = {
     const lost = machine.id;
     await machine.server?.stop('SIGKILL');
     await site.startAnew(machine);
-    await operator.cluster.replace(lost, machine.id, { timeoutMs: EVENT_MS_MAX }); // it waits for whole shards
+    // The long timeout is needed because the call waits until the shards are fully replicated again.
+    await operator.cluster.replace(lost, machine.id, { timeoutMs: EVENT_MS_MAX });
   },
 };
 
-/** Node by node, as docs/upgrades.md says. */
+/** Performs a rolling upgrade, as described in docs/upgrades.md. */
 export async function upgrade(scene: Scene): Promise<void> {
   const { site, operator } = scene;
   const { featureLevel } = await operator.status();
@@ -110,7 +114,10 @@ export async function upgrade(scene: Scene): Promise<void> {
   while ((await operator.status()).featureLevel === featureLevel) await delay(LOOK_MS);
 }
 
-/** Makes a backup, and serves it as a store of its own. In another process: the memory of this one is to be that of clients. */
+/**
+ * Takes a backup, restores it as a standalone store and runs `check` on it. The store runs in another process, so that
+ * the memory of this process reflects only the clients.
+ */
 export async function withRestored(site: Site, from: Client, look: (kv: Text) => Promise<void>): Promise<void> {
   const [file, dir] = [join(site.folder, 'backup'), join(site.folder, 'restored')];
   await writeFile(file, from.backup());

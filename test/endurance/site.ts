@@ -1,4 +1,4 @@
-// Five machines with certificates, each with a process of `eraft serve`, and what can be done to them.
+// The cluster of the endurance test: five `eraft serve` processes with TLS, and the means to inject faults into them.
 import { execFile } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,10 +11,10 @@ import { buildFaults } from '../support/process-cluster.js';
 import { Server } from '../support/server-process.js';
 
 export const MACHINES = 5;
-/** No single fault may make a call wait so long. */
+/** No single fault may delay a call for this long. */
 export const PATIENCE_MS = 60_000;
 
-/** Small, so that logs are cut, snapshots are sent and caches are full within minutes. */
+/** Small sizes, so that log compaction, snapshot transfers and cache eviction all happen within minutes. */
 const SIZES = Object.entries({
   'segment-bytes': '9MiB',
   'max-log-bytes': '40MiB',
@@ -23,7 +23,7 @@ const SIZES = Object.entries({
   'cache-bytes': '16MiB',
 }).flatMap(([name, size]) => [`--${name}`, size]);
 
-/** It keeps its addresses when it is replaced, and gets a new id. */
+/** The ports and the process of one node. A replacement node keeps the ports and gets a new id. */
 export interface Machine {
   id: number;
   readonly port: number;
@@ -34,7 +34,7 @@ export interface Machine {
 export class Site {
   readonly folder: string;
   readonly machines: Machine[] = [];
-  /** Of the version that is installed. */
+  /** The CLI of the installed version. */
   executable = MAIN;
   #lastId = 0;
 
@@ -57,7 +57,7 @@ export class Site {
     return Client.connect(endpoints, { timeoutMs: PATIENCE_MS, tls: { ca: this.#path('certs/ca.crt') } });
   }
 
-  /** With an empty disk, under the next id. */
+  /** Starts a node on this machine with an empty data directory and the next unused id. */
   async startAnew(machine: Machine): Promise<void> {
     rmSync(this.dataDir(machine), { recursive: true, force: true });
     machine.id = ++this.#lastId;
@@ -83,23 +83,23 @@ export class Site {
     machine.server = await Server.launch(how, this.dataDir(machine), port, peerPort, ...flags);
   }
 
-  /** Puts a new certificate in the place of its old one. */
+  /** Issues a new certificate for the node, overwriting its current one. */
   async renew({ id }: Machine): Promise<void> {
     await this.#cert('node', String(id), '127.0.0.1', '--force');
   }
 
-  /** Whatever starts from now on is of the next version. */
+  /** Installs the next version. Processes that start from now on use it. */
   installNextVersion(): void {
     makeNextVersion(this.#path('next'));
     this.executable = this.#path('next/build/ts/cli/main.js');
   }
 
-  /** A command of the version that is installed. */
+  /** Runs a CLI command of the installed version. */
   async run(...args: string[]): Promise<void> {
     await promisify(execFile)(process.execPath, [this.executable, ...args], { env: cleanEnvironment() });
   }
 
-  /** @returns what ends it */
+  /** Activates one of the faults of disk-faults.c, and returns a function that heals it. */
   afflict({ port }: Machine, fault: 'cut' | `cut-${number}` | 'full' | 'stall'): () => void {
     const path = this.#path(`faults-${port}.${fault}`);
     writeFileSync(path, '');

@@ -1,4 +1,4 @@
-// Programs that use the store without a pause. Each knows what it must be answered, and none expects any error.
+// The client workloads of the endurance test. Each runs continuously, checks its results and tolerates no error.
 import assert from 'node:assert/strict';
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -7,11 +7,11 @@ import type { Chance } from '../../ts/simulation/chance.js';
 import { PLACES, sumByGetMany, type Text, transfer } from '../support/bank.js';
 import { seededBytes } from '../support/seeds.js';
 
-/** Each begins a shard. */
+/** The first key of each shard. */
 export const SHARDS = PLACES.slice(0, 8);
 export const COUNTERS = SHARDS.map((place) => `${place}/counter`);
 
-/** Between two steps of a user: they leave most of two processors to the nodes. */
+/** The mean pause between two steps of a workload. It leaves most of a two-core machine to the nodes. */
 const PAUSE_MS = 40;
 const TTL_MS = 1_000;
 const BULK_KEYS = 20_000;
@@ -19,9 +19,9 @@ const BULK_AT_ONCE = 16;
 const LOCK = 'c/lock';
 
 export class Users {
-  /** By counter: what its writer was told last. */
+  /** The last acknowledged value of each counter. */
   readonly counts = COUNTERS.map(() => 0);
-  /** Rejects with the first thing that is wrong. */
+  /** Rejects with the first failure of any workload. Never resolves. */
   readonly failed: Promise<never>;
   steps = 0;
   readonly #longestMs = new Map<string, number>();
@@ -29,7 +29,7 @@ export class Users {
   readonly #stop = new AbortController();
   readonly #news = new EventEmitter().setMaxListeners(0);
   readonly #loops: Promise<void>[] = [];
-  /** By counter: what its watcher has seen last. */
+  /** The last value that each counter's watcher has received. */
   readonly #seen = COUNTERS.map(() => 0);
   #transfers = 0;
   #token = 0;
@@ -47,21 +47,21 @@ export class Users {
     for (const client of clients) {
       const kv = client.as('utf8', 'utf8');
       this.#loop('transfer', kv, () => this.#transfer(kv));
-      this.#loop('audit', kv, async () => assert.equal(await sumByGetMany(kv), 0, 'the sum of all accounts'));
+      this.#loop('audit', kv, async () => assert.equal(await sumByGetMany(kv), 0, 'the balances must sum to 0'));
       this.#loop('lock', kv, () => this.#lock(kv));
     }
     this.#loop('expire', any(), (kv) => this.#expire(kv));
     this.#loop('bulk', any(), (kv) => this.#bulk(kv));
   }
 
-  /** The longest step of each kind since the last call, in words. */
+  /** Formats the duration of each workload's slowest step since the last call, and resets these durations. */
   takeLongest(): string {
     const longest = [...this.#longestMs].sort().map(([name, ms]) => `${name} ${ms.toFixed(0)}`);
     this.#longestMs.clear();
     return longest.join(', ');
   }
 
-  /** Resolves when each counter has got on, and its watcher has seen that. */
+  /** Resolves when each counter has advanced and its watcher has received the change. */
   async progress(): Promise<void> {
     await this.#until(this.counts.map((count) => count + 2));
   }
@@ -71,7 +71,10 @@ export class Users {
     await Promise.all(this.#loops);
   }
 
-  /** Once stopped: the store holds what they were told, and the watchers have seen it all. */
+  /**
+   * Asserts that the store holds the acknowledged values and that the watchers received every change. Call it after
+   * `stop`.
+   */
   async verify(kv: Text): Promise<void> {
     await this.#until(this.counts);
     const found = await kv.getMany([...COUNTERS, 'a/transfers']);
@@ -103,7 +106,7 @@ export class Users {
     if (this.#news.listenerCount('error') > 0) this.#news.emit('error', error);
   };
 
-  /** Each write happens once, and a read sees it. */
+  /** Checks that an increment is applied exactly once, and that the next read sees it. */
   async #count(kv: Text, i: number): Promise<void> {
     const key = COUNTERS[i] ?? '';
     const { value } = await kv.increment(key, 1);
@@ -112,7 +115,10 @@ export class Users {
     assert.equal(await kv.get(key), String(value), key);
   }
 
-  /** Each change comes once, and in order. Resolves when the watch has begun; it ends with its client. */
+  /**
+   * Checks that a watch delivers each change once and in order. Resolves when the watch has started. The watch ends
+   * when its client closes.
+   */
   async #watch(kv: Text, i: number): Promise<void> {
     const key = COUNTERS[i] ?? '';
     const begun = once(this.#news, key);
@@ -121,7 +127,7 @@ export class Users {
         this.#news.emit(key);
         for (const change of changes) {
           this.#seen[i] = (this.#seen[i] ?? 0) + 1;
-          assert.equal(change.type === 'put' && change.value, String(this.#seen[i]), `the watch of ${key}`);
+          assert.equal(change.type === 'put' && change.value, String(this.#seen[i]), `the watch of ${key} skipped or repeated a change`);
         }
         this.#news.emit('seen');
       }
@@ -130,32 +136,32 @@ export class Users {
     await begun;
   }
 
-  /** Over several shards: an audit finds it whole at every moment. */
+  /** Makes a cross-shard transfer. The audit workload checks that transfers are atomic. */
   async #transfer(kv: Text): Promise<void> {
     await transfer(kv, this.#chance, 'a/transfers');
     this.#transfers++;
   }
 
-  /** One holder at a time, each with a higher token. */
+  /** Checks that the lock has one holder at a time, and that fencing tokens increase. */
   async #lock(kv: Text): Promise<void> {
     await using held = await kv.lock(LOCK, { ttlMs: 30_000 });
-    assert.ok(!this.#isLocked && held.token > this.#token, `token ${held.token} after ${this.#token}`);
+    assert.ok(!this.#isLocked && held.token > this.#token, `two holders at once, or fencing token ${held.token} is not above ${this.#token}`);
     [this.#isLocked, this.#token] = [true, held.token];
     const when = [{ key: LOCK, revision: held.token }];
     assert.ok((await kv.transact([{ increment: 'f/guarded', by: 1 }], { when })).ok, 'the lock was lost');
     this.#isLocked = false;
   }
 
-  /** A key goes, and not before its time. */
+  /** Checks that a key expires, and not before its TTL has passed. */
   async #expire(kv: Text): Promise<void> {
     const key = `${this.#chance.pick(SHARDS)}/brief/${this.steps}`;
     const begun = performance.now();
     await kv.put(key, 'here', { ttlMs: TTL_MS });
     while (await kv.has(key)) await delay(PAUSE_MS);
-    assert.ok(performance.now() - begun >= TTL_MS, `${key} has expired early`);
+    assert.ok(performance.now() - begun >= TTL_MS, `${key} expired before its TTL`);
   }
 
-  /** Fills logs and tables. */
+  /** Writes bulk data, to fill the logs and the SST files. */
   async #bulk(kv: Text): Promise<void> {
     const writes = Array.from({ length: BULK_AT_ONCE }, () => {
       const n = this.#chance.below(BULK_KEYS);

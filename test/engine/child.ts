@@ -1,4 +1,5 @@
-// A replica that proposes all the time, and prints each result: `place command`.
+// The child process of processes.test.ts. It proposes commands in a loop, and prints `<position> <command>` for each
+// acknowledged one.
 import { Replica } from '../../ts/index.js';
 import { List } from './machines.js';
 import { QUICK } from './place.js';

@@ -3,7 +3,7 @@ import type { StateMachine } from '../../ts/index.js';
 
 export const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
-/** Keeps every command. Its result is its place. */
+/** Appends every command to a list. The result of a command is its position in the list. */
 export class List implements StateMachine<number, unknown, string[]> {
   items: string[] = [];
   applied = 0;
@@ -29,7 +29,7 @@ export class List implements StateMachine<number, unknown, string[]> {
   }
 }
 
-/** A checksum of all commands, in their order. */
+/** Keeps a running CRC-32 of all commands, which depends on their order. */
 export class Checksum implements StateMachine<number, unknown, number> {
   sum = 0;
 
@@ -44,7 +44,7 @@ export class Checksum implements StateMachine<number, unknown, number> {
     return this.sum;
   }
 
-  /** Of several chunks in a simulation. */
+  /** The snapshot is padded so that it spans several chunks in a simulation. */
   *snapshot(): Iterable<string> {
     yield String(this.sum).padEnd(3_000);
   }
@@ -54,7 +54,7 @@ export class Checksum implements StateMachine<number, unknown, number> {
   }
 }
 
-/** A promise, and how to resolve it. */
+/** Returns a promise together with the function that resolves it. */
 export function gate(): { opened: Promise<void>; open: () => void } {
   let open = (): void => undefined;
   const opened = new Promise<void>((resolve) => {

@@ -23,7 +23,7 @@ export async function threePeers(): Promise<Record<1 | 2 | 3, string>> {
   return { 1: await address(), 2: await address(), 3: await address() };
 }
 
-/** The folders and replicas of one test. */
+/** Owns the data directories and the replicas of one test, and removes them when it is disposed. */
 export class Place implements AsyncDisposable {
   readonly #root = mkdtempSync(join(tmpdir(), 'eraft-engine-'));
   readonly #opened: ListReplica[] = [];
@@ -38,7 +38,7 @@ export class Place implements AsyncDisposable {
     return replica;
   }
 
-  /** A cluster that the first one leads. */
+  /** Opens a cluster of three nodes, with node 1 as the leader. */
   async trio(machines: Readonly<Record<number, List>> = {}) {
     const peers = await threePeers();
     const open = (id: number) => this.open(id, { id, peers, stateMachine: machines[id] ?? new List() });

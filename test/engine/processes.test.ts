@@ -1,4 +1,4 @@
-// Replicas in processes of their own, which are killed; the ledger of examples/ among them.
+// Tests replicated state machines in child processes that are killed, including the ledger in examples/.
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -12,12 +12,12 @@ import { Place, threePeers } from './place.js';
 const LEDGER = join(ROOT, 'examples/ledger');
 const IDS = [1, 2, 3];
 
-/** Node programs, by the id of their replica. */
+/** Node.js child processes, indexed by node id. */
 class Programs implements AsyncDisposable {
   readonly lines: string[] = [];
   readonly #stops = new Map<number, (signal: NodeJS.Signals) => Promise<unknown[]>>();
 
-  /** Resolves with its n-th line. */
+  /** Starts a child process, and resolves with line `lineNumber` of its output, counting from 1. */
   start(id: number, n: number, ...args: string[]): Promise<string> {
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
     const closed = once(child, 'close');
@@ -27,7 +27,7 @@ class Programs implements AsyncDisposable {
     });
     return new Promise((resolve, reject) => {
       let count = 0;
-      void closed.then(() => reject(new Error(`replica ${id} has ended`)));
+      void closed.then(() => reject(new Error(`the process of node ${id} has exited`)));
       createInterface({ input: child.stdout }).on('line', (line) => {
         this.lines.push(line);
         if (++count === n) resolve(line);
@@ -44,7 +44,7 @@ class Programs implements AsyncDisposable {
   }
 }
 
-test('killed under load, one by one and all at once, they lose nothing and apply nothing twice', async () => {
+test('when nodes are killed under load, singly or together, no acknowledged command is lost or applied twice', async () => {
   await using place = new Place();
   await using programs = new Programs();
   const peers = await threePeers();
@@ -63,7 +63,7 @@ test('killed under load, one by one and all at once, they lose nothing and apply
   for (const [at, command] of programs.lines.map((line) => line.split(' '))) assert.equal(items[Number(at)], command);
 });
 
-test('the ledger does what its README says, and outlives a replica', async () => {
+test('the ledger example behaves as its README describes, and survives the loss of a node', async () => {
   await using place = new Place();
   await using programs = new Programs();
   const args = [join(LEDGER, 'main.mjs'), '--port=0', `--peers=${Object.values(await threePeers())}`];
@@ -78,7 +78,7 @@ test('the ledger does what its README says, and outlives a replica', async () =>
   assert.deepEqual(await programs.stop([2], 'SIGTERM'), [[0, null]]);
 });
 
-test('the ledger passes its own simulation', async () => {
+test('the simulation tests of the ledger example pass', async () => {
   const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: undefined };
   const { stdout } = await promisify(execFile)(process.execPath, ['--test', '--test-reporter=tap'], {
     cwd: LEDGER,

@@ -1,4 +1,4 @@
-// `Replica` as its users meet it: real folders and sockets.
+// Tests the public API of `ReplicatedStateMachine` with real directories and sockets.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_BYTES_MAX } from '../../ts/engine/batch.js';
@@ -20,7 +20,7 @@ class Fragile extends List {
   }
 }
 
-test('commands keep their order, close waits for them, and the state comes back from snapshot and journal', async () => {
+test('commands are applied in order, close() waits for them, and a reopen restores the snapshot and replays the journal', async () => {
   await using place = new Place();
   const replica = await place.open('a');
   const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
@@ -40,7 +40,7 @@ test('commands keep their order, close waits for them, and the state comes back 
   assert.deepEqual([stateMachine.restores, stateMachine.applied], [1, 1]);
 });
 
-test('what is refused changes nothing, and disturbs no other call', async () => {
+test('a rejected call changes no state and does not affect other calls', async () => {
   await using place = new Place();
   const stateMachine = new List();
   const replica = await place.open('a', { stateMachine });
@@ -66,7 +66,7 @@ test('what is refused changes nothing, and disturbs no other call', async () => 
   );
 });
 
-test('a leader whose apply throws stops and says so; the others go on, and it comes back when it is corrected', async () => {
+test('a leader whose apply() throws fails while the others continue, and rejoins after the bug is fixed', async () => {
   await using place = new Place();
   const { one, two, peers } = await place.trio({ 1: new Fragile() });
   const failed = new Promise<EraftError>((resolve) => one.once('failed', resolve));
@@ -83,7 +83,7 @@ test('a leader whose apply throws stops and says so; the others go on, and it co
   assert.deepEqual(await (await place.open(1, { id: 1, peers })).query(null), ['poison', 'more']);
 });
 
-test('a newcomer gets the state, takes a place and leads; a survivor begins anew', async () => {
+test('a joining node receives the state, replaces a member and can lead; unsafe recovery keeps its state', async () => {
   await using place = new Place();
   const { one, two, three, peers } = await place.trio();
   for (const replica of [one, two, three]) {
@@ -108,7 +108,7 @@ test('a newcomer gets the state, takes a place and leads; a survivor begins anew
   assert.equal(await (await place.open(4, { listen })).propose('alone'), 4);
 });
 
-test('a store and an engine take neither folders nor members of each other', async () => {
+test('a store and a replicated state machine cannot join each other or open the same data directory', async () => {
   await using place = new Place();
   const [ofStore, ofEngine, listen] = [await address(), await address(), await address()];
   const openStore = (name: string, more = {}) => Store.open({ dir: place.dir(name), ...QUICK, ...more });
@@ -117,7 +117,7 @@ test('a store and an engine take neither folders nor members of each other', asy
   await Promise.all([
     assert.rejects(
       place.open('x', { listen, join: ofStore }),
-      goldenError('engine joins a store', 'ERAFT_WRONG_CLUSTER'),
+      goldenError('state machine joins a store', 'ERAFT_WRONG_CLUSTER'),
     ),
     assert.rejects(openStore('y', { listen, join: ofEngine }), { code: 'ERAFT_WRONG_CLUSTER' }),
   ]);
@@ -128,11 +128,11 @@ test('a store and an engine take neither folders nor members of each other', asy
   for (const more of [{}, { listen, join: ofStore }]) {
     await assert.rejects(
       place.open('store', more),
-      goldenError('engine opens the directory of a store', 'ERAFT_DATA_MISMATCH'),
+      goldenError('state machine opens the directory of a store', 'ERAFT_DATA_MISMATCH'),
     );
     await assert.rejects(
       openStore('engine', more),
-      goldenError('store opens the directory of an engine', 'ERAFT_DATA_MISMATCH'),
+      goldenError('store opens the directory of a state machine', 'ERAFT_DATA_MISMATCH'),
     );
   }
 });

@@ -1,4 +1,4 @@
-// Snapshots of a user's machine while other things happen.
+// Tests snapshots of an application's state machine, concurrently with commands and failures.
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { fc } from '../support/fast-check.js';
 import { gate, List } from './machines.js';
 import { Place, QUICK, threePeers } from './place.js';
 
-/** Its snapshots wait until they are let go. */
+/** A state machine whose snapshot blocks until the test opens `resume`. */
 class Slow extends List {
   readonly begun = gate();
   readonly go = gate();
@@ -27,7 +27,7 @@ class Slow extends List {
   }
 }
 
-test('pieces come back as they were, however they are cut', async () => {
+test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
     assert.deepEqual(
       await Readable.from(piecesOf(chunksOf(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length)).toArray(),
@@ -37,7 +37,7 @@ test('pieces come back as they were, however they are cut', async () => {
   await fc.assert(property);
 });
 
-test('commands go on beside a concurrent snapshot, and are not in it', async () => {
+test('commands are applied during a concurrent snapshot, and are not included in it', async () => {
   await using place = new Place();
   const slow = Object.assign(new Slow(), { concurrentSnapshot: true });
   const replica = await place.open('a', { stateMachine: slow });
@@ -51,7 +51,7 @@ test('commands go on beside a concurrent snapshot, and are not in it', async () 
   assert.deepEqual(await (await place.open('a')).query(null), ['before', 'during']);
 });
 
-test('a snapshot that others have overtaken does not count, and its replica catches up', async () => {
+test('a snapshot that newer snapshots have superseded is discarded, and its replica catches up', async () => {
   await using place = new Place();
   const slow = new Slow();
   const { one, two } = await place.trio({ 2: slow });
@@ -69,7 +69,7 @@ test('a snapshot that others have overtaken does not count, and its replica catc
   assert.deepEqual(await two.query(null), [...'abcde']);
 });
 
-test('a snapshot that throws half-way is told, and loses nothing', async () => {
+test('a snapshot that throws midway emits snapshotFailed and loses no commands', async () => {
   await using place = new Place();
   const stateMachine = new List();
   stateMachine.snapshot = function* () {
@@ -89,7 +89,7 @@ test('a snapshot that throws half-way is told, and loses nothing', async () => {
   assert.deepEqual(await (await place.open('a')).query(null), ['a', 'b']);
 });
 
-test('of all that was written, one snapshot stays, and the commands since the one before', async () => {
+test('only the latest snapshot and the commands since the previous snapshot are kept', async () => {
   await using place = new Place();
   const replica = await place.open('a');
   for (const item of 'abcde') {
@@ -105,15 +105,15 @@ test('of all that was written, one snapshot stays, and the commands since the on
 
   const head = await rows.head('stale');
   await rows.dropChunks(0, head.id + 1, 1);
-  await rows.head('linearizable'); // chunks are read from what is applied
+  await rows.head('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
   await assert.rejects(
     rows.chunks(head).next(),
     { code: 'ERAFT_SNAPSHOT_LOST' },
-    'what has gone is not taken for empty',
+    'deleted chunks must not be read as an empty snapshot',
   );
 });
 
-test('a journal writes no key of another shard', async () => {
+test('a journal append fails if its key would belong to another shard', async () => {
   await using place = new Place();
   await using node = await ReplicaNode.open({ dir: place.dir('a'), ...QUICK });
   await using rows = new Rows({ link: new LocalLink(node.service), ...QUICK });
@@ -123,7 +123,7 @@ test('a journal writes no key of another shard', async () => {
   assert.equal(await rows.lastPosition({}), 1);
 });
 
-test('the members of a new cluster can be opened one after the other', async () => {
+test('the members of a new cluster can be opened one at a time', async () => {
   await using place = new Place();
   const peers = await threePeers();
   const first = await place.open(1, { id: 1, peers });

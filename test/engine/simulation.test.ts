@@ -1,4 +1,5 @@
-// The engine under faults; and whether `eraft/simulation` finds what is wrong with a state machine.
+// Tests the replicated state machine under simulated faults, and that `eraft/simulation` detects bugs in a state
+// machine.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Check, type Dice, FAULTS, type SimulationReport, simulate } from '../../ts/simulation.js';
@@ -10,7 +11,7 @@ const SOUND = {
   question: () => undefined,
 };
 
-test('a sound machine passes, through every fault, snapshots and transfers', async () => {
+test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
   const reports: SimulationReport[] = [];
   for (const [seed, replicas] of [3, 3, 3, 3, 5, 1].entries())
     reports.push(await simulate({ ...SOUND, seed, replicas }));
@@ -26,7 +27,7 @@ test('a sound machine passes, through every fault, snapshots and transfers', asy
     );
 });
 
-test('the same seed gives the same run, also beside others', async () => {
+test('the same seed gives the same run, even concurrently with other runs', async () => {
   const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...SOUND, seed, durationMs: 4_000 })));
   assert.deepEqual(a, b);
   assert.notEqual(a?.trace, c?.trace);
@@ -34,8 +35,8 @@ test('the same seed gives the same run, also beside others', async () => {
 
 const { apply } = Checksum.prototype;
 const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { concurrentSnapshot?: true }]> = {
-  'chance in apply': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
-  'a query that writes': [
+  'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
+  'a query() that modifies the state': [
     'determinism',
     {
       query() {
@@ -43,7 +44,7 @@ const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { co
       },
     },
   ],
-  'an apply that throws': [
+  'an apply() that throws': [
     'threw',
     {
       apply(commands) {
@@ -51,16 +52,16 @@ const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { co
       },
     },
   ],
-  'an apply that forgets byteOffset': [
+  'an apply() that ignores byteOffset': [
     'determinism',
     { apply: (commands) => commands.map(({ buffer }) => new Uint8Array(buffer)[0] ?? 0) },
   ],
-  'results that are missing': ['threw', { apply: () => [] }],
-  'a snapshot that leaves something out': ['snapshot', { snapshot: () => [] }],
-  'a snapshot that throws': ['snapshot', { snapshot: () => assert.fail() }],
-  'a snapshot that is no copy, and says so': ['snapshot', { concurrentSnapshot: true }],
-  'a restore that reads nothing': ['snapshot', { restore: async () => undefined }],
-  'a restore that keeps what was there': [
+  'an apply() that returns too few results': ['threw', { apply: () => [] }],
+  'a snapshot() that omits state': ['snapshot', { snapshot: () => [] }],
+  'a snapshot() that throws': ['snapshot', { snapshot: () => assert.fail() }],
+  'a concurrent snapshot that does not copy the state': ['snapshot', { concurrentSnapshot: true }],
+  'a restore() that ignores the snapshot': ['snapshot', { restore: async () => undefined }],
+  'a restore() that keeps the old state': [
     'snapshot',
     {
       async restore(pieces) {
@@ -71,14 +72,14 @@ const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { co
 };
 
 for (const [name, [check, bug]] of Object.entries(BUGS)) {
-  test(`finds ${name}`, async () => {
+  test(`the simulator detects ${name}`, async () => {
     const stateMachine = () => Object.assign(new Checksum(), bug);
     const run = simulate({ ...SOUND, stateMachine, seed: 1, durationMs: 5_000, faults: ['crash'] });
     await assert.rejects(run, { name: 'SimulationFailure', check, seed: 1, message: /seed: 1/ });
   });
 }
 
-test('finds a broken invariant, and states that differ where no result shows it', async () => {
+test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
   await assert.rejects(simulate({ ...SOUND, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), { check: 'invariant' });
   const stateMachine = () => Object.assign(new Checksum(), { born: Math.random() });
   await assert.rejects(simulate({ ...SOUND, seed: 1, stateMachine, state: (all) => all }), { check: 'determinism' });

@@ -1,4 +1,4 @@
-// The programs of examples/ that use a store, and the commands that go with them: real processes, as their first lines say.
+// Runs the programs in examples/ that use a store, and the related CLI commands, as real processes.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -19,11 +19,11 @@ class Program {
     this.#lines = createInterface({ input: this.child.stdout })[Symbol.asyncIterator]();
   }
 
-  /** The next line that matches. */
+  /** Returns the next line of stdout that matches `pattern`, and skips the lines before it. */
   async says(pattern = /^/): Promise<string> {
     for (;;) {
       const { done, value } = await this.#lines.next();
-      assert.ok(!done, `it has ended without saying ${pattern}`);
+      assert.ok(!done, `the program exited without printing ${pattern}`);
       if (pattern.test(value)) return value;
     }
   }
@@ -54,7 +54,7 @@ function example(title: string, body: (stage: Stage) => Promise<void>): void {
 }
 
 describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
-  example('job queue: the job of a worker that is killed goes to another', async ({ start }) => {
+  example('job queue: when a worker is killed, another worker takes over its job', async ({ start }) => {
     await start('job-queue', 'add', '600000', '1').says(/added 2/);
     const first = start('job-queue', 'work');
     await first.says(/begun .*1$/);
@@ -64,13 +64,13 @@ describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
     await second.says(/begun .*1$/);
   });
 
-  example('rate limiter: two servers count together', async ({ start }) => {
+  example('rate limiter: two servers enforce one shared limit', async ({ start }) => {
     const urls = await Promise.all([1, 2].map(() => start('rate-limiter').says()));
     const answers = await Promise.all([...urls, ...urls, ...urls].map((url) => fetch(url)));
     assert.deepEqual(answers.map(({ status }) => status).sort(), [200, 200, 200, 200, 200, 429]);
   });
 
-  example('session cache: who signs in at one server is known at the other', async ({ start }) => {
+  example('session cache: signing in or out on one server takes effect on the other', async ({ start }) => {
     const [a, b] = await Promise.all([1, 2].map(() => start('session-cache').says()));
     const signed = await fetch(`${a}/sign-in/ada`, { method: 'POST' });
     const headers = { cookie: signed.headers.get('set-cookie')?.split(';')[0] ?? '' };
@@ -79,7 +79,7 @@ describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
     assert.equal((await fetch(`${a}/me`, { headers })).status, 401);
   });
 
-  example('cron: a leader that stands still is replaced, and knows it when it wakes', async ({ start, cli }) => {
+  example('cron: a paused leader is replaced, and notices that when it resumes', async ({ start, cli }) => {
     const alice = start('cron', 'alice');
     await alice.says(/has run/);
     alice.child.kill('SIGSTOP');
@@ -89,7 +89,7 @@ describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
     assert.equal((await cli('get', 'cron/leader')).stdout, 'bob');
   });
 
-  example('live configuration: follows puts, and keys that expire', async ({ start, cli }) => {
+  example('live configuration: the program sees puts and expirations', async ({ start, cli }) => {
     await cli('put', 'config/a', '1');
     const program = start('live-config');
     assert.equal(await program.says(), '{"a":"1"}');
@@ -100,7 +100,7 @@ describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
     assert.equal((await cli('touch', 'config/a', 'never')).code, 4);
   });
 
-  example('chat: who comes later reads what was said, and leaves at the end of its input', async ({ start }) => {
+  example('chat: a user who joins later sees earlier messages, and exits at the end of stdin', async ({ start }) => {
     const alice = start('chat', 'alice');
     alice.child.stdin.write('hello\n');
     await alice.says(/alice: hello/);
@@ -111,7 +111,7 @@ describe('examples', { timeout: TEST_MS, concurrency: 2 }, () => {
     await alice.says(/bob: bye/);
   });
 
-  example('eraft watch goes on behind a cursor, and ends when nobody reads it', async ({ start, cli }) => {
+  example('eraft watch resumes after a cursor, and exits when its stdout is closed', async ({ start, cli }) => {
     const { cursor } = JSON.parse(await start('eraft', 'watch', 'k', '--json').says());
     await cli('put', 'k', 'v', '--ttl-ms', '1');
     const watch = start('eraft', 'watch', 'k', '--cursor', cursor);

@@ -1,4 +1,5 @@
-// A decoder without a fuzzer fails here. It is known by its name, or by what its file does with bytes.
+// Checks that every decoder has a fuzzer. A decoder is recognized by its name, or by its file's use of functions that
+// parse bytes or JSON.
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
@@ -6,9 +7,9 @@ import { importsOf, listFiles, readText, resolveImport } from '../support/source
 import { FINDINGS } from './decoder.js';
 import { RUST_TARGETS, TARGETS } from './targets/index.js';
 
-/** Files and folders that read bytes or JSON and have no fuzzer, by the reason. */
+/** Files and directories that parse bytes or JSON but need no fuzzer, grouped by the reason. */
 const EXEMPT = Object.values({
-  'the same process has made it': [
+  'the input was produced by the same process': [
     'ts/cluster/digest.ts',
     'ts/host/answers.ts',
     'ts/host/snapshots/in-storage.ts',
@@ -26,7 +27,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/recent.rs',
     'native/core/src/store/representation.rs',
   ],
-  'eraft has stored or computed it, and it comes back under a checksum': [
+  'the input was written by eraft and is protected by a checksum': [
     'ts/cluster/choices.ts',
     'ts/cluster/history.ts',
     'ts/engine/rows.ts',
@@ -37,7 +38,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/database.rs',
     'native/core/src/store/unowned.rs',
   ],
-  'JSON or TOML for a command, which ends with a message': ['ts/cli/'],
+  'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
 }).flat();
 
 const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));
@@ -47,7 +48,7 @@ const sources = (folder: string, ending: string): string[] =>
   listFiles(folder, [ending]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
 const RUST_FUZZERS = listFiles('native/core/src', ['fuzz.rs']);
 
-test('each decoder of TypeScript is in a target of test/fuzz/targets', () => {
+test('every TypeScript decoder is used by a target in test/fuzz/targets', () => {
   const targets = listFiles('test/fuzz/targets', ['.ts']).map((path) => {
     const text = readText(path);
     return { text, files: importsOf(text).map(({ specifier }) => resolveImport(path, specifier)) };
@@ -66,7 +67,7 @@ test('each decoder of TypeScript is in a target of test/fuzz/targets', () => {
   assert.deepEqual(missing, []);
 });
 
-test('each decoder of Rust is called in the fuzz.rs of its room, or named there under "Reaches"', () => {
+test('every Rust decoder is called or listed in the fuzz.rs of its module', () => {
   const missing = sources('native/core/src', '.rs').flatMap((file) => {
     const room = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
     const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${room}/`))
@@ -85,7 +86,7 @@ test('each decoder of Rust is called in the fuzz.rs of its room, or named there 
   assert.deepEqual(missing, []);
 });
 
-test('each target of Rust runs in cargo test and under libFuzzer', () => {
+test('every Rust target is registered for both cargo test and libFuzzer', () => {
   const lower = (path: string, form: RegExp): string[] =>
     namesIn(readText(path), form)
       .map((name) => name.toLowerCase())
@@ -95,7 +96,7 @@ test('each target of Rust runs in cargo test and under libFuzzer', () => {
   assert.deepEqual(lower('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);
 });
 
-test('each line of the corpus belongs to one decoder', () => {
+test('decoder names are unique, and every corpus line names an existing decoder', () => {
   const names = [
     ...Object.values(TARGETS).flatMap(Object.keys),
     ...namesIn(RUST_FUZZERS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
@@ -104,7 +105,7 @@ test('each line of the corpus belongs to one decoder', () => {
   for (const [name] of FINDINGS) assert.ok(names.includes(name), name);
 });
 
-test('docs/fuzzing.md names each target', () => {
+test('docs/fuzzing.md lists exactly the existing targets', () => {
   assert.deepEqual(
     namesIn(readText('docs/fuzzing.md'), /^\| `([\w-]+)` \|/gm).sort(),
     [...Object.keys(TARGETS), ...RUST_TARGETS].sort(),

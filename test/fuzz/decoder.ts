@@ -1,32 +1,37 @@
-// test/fuzz: whatever the input, a decoder answers or refuses in its own way. docs/fuzzing.md has the whole picture.
+// Fuzz tests: for any input, a decoder must either return a value or reject the input with its documented error. See
+// docs/fuzzing.md for an overview.
 //
-// Here: what a decoder is, and what has to hold for each of them. fuzzer.ts makes the inputs, targets/ has the decoders.
+// This file defines a decoder under test and the invariants that every decoder must satisfy. fuzzer.ts generates the
+// inputs, and targets/ lists the decoders.
 import assert from 'node:assert/strict';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { readText } from '../support/sources.js';
 
-/** A string has one character for each byte. */
+/** A fuzz input. A string is read as Latin-1, with one character per byte. */
 export type Input = string | Uint8Array;
 
 export interface Decoder<T = unknown> {
-  /** Inputs that it accepts. */
+  /** Valid inputs, from which the mutations start. */
   readonly samples: readonly Input[];
-  /** undefined is a refusal, too. May repair checksums first. */
+  /**
+   * Decodes `input`. Rejects it by throwing an expected error or by returning undefined. May repair checksums in the
+   * input first.
+   */
   decode(input: Buffer): T | undefined | Promise<T>;
-  /** Default: ERAFT_BAD_REQUEST alone. */
+  /** Returns whether `error` is a legitimate rejection of the input. By default, only ERAFT_BAD_REQUEST is. */
   isRefusal?(error: unknown): boolean;
-  /** What is decoded from this must be the same value again. */
+  /** Encodes a decoded value. Decoding the result must give the same value. */
   encode?(value: T): Input;
-  /** Throws unless the value is as its users take it to be. */
+  /** Throws if the value violates an assumption of the code that uses it. */
   check?(value: T, input: Buffer): unknown;
-  /** Its numbers need not be safe integers. */
+  /** Set if decoded numbers need not be safe integers. */
   readonly anyNumbers?: true;
 }
 
 /** Decoders that are fuzzed together, by name. */
 export type Target = Readonly<Record<string, Decoder>>;
 
-/** Infers the type of the value. */
+/** An identity function that lets TypeScript infer the type of the decoded value. */
 export const decoder = <T>(described: Decoder<T>): Decoder => described;
 
 export const bufferOf = (input: Input): Buffer =>
@@ -36,7 +41,7 @@ export function withCode(...codes: ErrorCode[]): (error: unknown) => boolean {
   return (error) => EraftError.is(error) && codes.includes(error.code);
 }
 
-/** The decoder and the input of each line. */
+/** The inputs of past findings, as `[decoder name, input]` for each line of corpus.txt. */
 export const FINDINGS = [...readText('test/fuzz/corpus.txt').matchAll(/^([\w-]+):(.*)$/gm)].map(
   ([, name = '', hex = '']) => [name, Buffer.from(hex, 'hex')] as const,
 );
@@ -45,7 +50,10 @@ const SPARE_BYTES = 1024;
 const GROWTH_MAX = 16;
 const MARGIN = Buffer.alloc(64, 0xee);
 
-/** All that must hold for an input that was accepted. */
+/**
+ * Checks an accepted input: bounded output size, no reads outside the input, the encode round trip, and the decoder's
+ * own `check`.
+ */
 export async function examine(d: Decoder, input: Buffer, value: unknown): Promise<void> {
   const plain = plainOf(d, value);
   const bytes = JSON.stringify(plain).length;
@@ -63,6 +71,7 @@ export async function examine(d: Decoder, input: Buffer, value: unknown): Promis
   await d.check?.(value, input);
 }
 
+/** Converts a decoded value to plain JSON data for comparison, and asserts that its numbers are safe integers. */
 function plainOf(d: Decoder, value: unknown): unknown {
   if (typeof value === 'number' && !d.anyNumbers) assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
   if (typeof value !== 'object' || value === null) return String(value);
@@ -71,7 +80,9 @@ function plainOf(d: Decoder, value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, plainOf(d, each)]));
 }
 
-/** A reader of a stream: it must say the same wherever the network divides the bytes. */
+/**
+ * Wraps a stream reader as a decoder, and checks that its result does not depend on how the input is split into chunks.
+ */
 export function stream<T>(
   read: (chunks: readonly Buffer[]) => T | undefined | Promise<T>,
 ): Pick<Decoder<T>, 'decode' | 'check'> {

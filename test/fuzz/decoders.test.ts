@@ -1,4 +1,4 @@
-// Each decoder of TypeScript for a moment; and the fuzzer itself, against decoders with a defect.
+// Fuzzes each TypeScript decoder briefly, and tests the fuzzer itself against deliberately faulty decoders.
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
@@ -15,13 +15,13 @@ const plan = { seed: SEED, executions: 2_000, examineEvery: 1 };
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
-  test(`${name}, ERAFT_SEED=${plan.seed}`, async () => {
+  test(`the ${name} decoder accepts or cleanly rejects every mutated input, ERAFT_SEED=${plan.seed}`, async () => {
     const { accepted } = await fuzz(name, decoder, plan);
-    assert.ok(accepted > plan.executions / 400, 'hardly any edit is accepted: is a checksum not repaired?');
+    assert.ok(accepted > plan.executions / 400, 'almost no mutated input was accepted; the decoder under test may need to repair checksums');
   });
 }
 
-test(`a changed certificate is used, or refused in words, ERAFT_SEED=${plan.seed}`, async () => {
+test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_SEED=${plan.seed}`, async () => {
   const authority = await makeAuthority();
   const { cert, key } = await issue(authority, { name: 'eraft-node-1', hosts: ['localhost'], days: 1 });
   const texts = { ca: authority.cert, cert, key };
@@ -45,7 +45,7 @@ const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
   [/strictly deep-equal/, stream((chunks) => chunks.join(''))],
 ];
 
-test('each kind of defect is found', async () => {
+test('the fuzzer detects each kind of defect in a faulty decoder', async () => {
   for (const [message, defect] of DEFECTS) {
     const samples = ['\0\xc3\xa9'];
     await assert.rejects(fuzz('defect', { samples, ...defect }, { ...plan, seed: 1 }), message);

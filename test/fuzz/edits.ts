@@ -1,4 +1,4 @@
-// Small changes to an input: numbers at their edges for bytes, other words for text.
+// Small mutations of an input: boundary values for binary input, and token substitutions for text.
 import { seededRandom } from '../../ts/base/random.js';
 
 type Below = (bound: number) => number;
@@ -13,7 +13,12 @@ const WORDS = [
 const TOKEN = /"[^"]*"|\[[^[\]]*\]|\{[^{}]*\}|-?\w+/g;
 const NOTHING = Buffer.alloc(0);
 
-/** A changed copy. `edit` decides how. @param others - to take pieces from */
+/**
+ * Returns a mutated copy of `input`.
+ *
+ * @param seed - Determines the mutation.
+ * @param corpus - Other inputs, from which bytes may be spliced in.
+ */
 export function edited(input: Buffer, edit: number, others: readonly Buffer[], isText: boolean): Buffer {
   const random = seededRandom(edit);
   const below: Below = (bound) => Math.floor(random() * bound);
@@ -37,7 +42,7 @@ function withNumber(input: Buffer, at: number, below: Below): Buffer {
 
 function withWord(input: Buffer, at: number, below: Below): Buffer {
   const text = input.toString('latin1');
-  TOKEN.lastIndex = below(3) === 0 ? at : text.indexOf(':', at) + 1 || at; // mostly a value of JSON
+  TOKEN.lastIndex = below(3) === 0 ? at : text.indexOf(':', at) + 1 || at; // Usually picks a JSON value.
   const token = below(4) === 0 ? null : TOKEN.exec(text);
   const from = token?.index ?? at;
   return spliced(input, from, from + (token?.[0].length ?? 0), WORDS[below(WORDS.length)] ?? NOTHING);

@@ -1,5 +1,6 @@
-// fast-check draws walks: an input of the corpus, and edits. An edit is kept if the decoder accepts it, so inputs get far from their
-// sample. A walk that fails is shrunk to the edits that matter.
+// The mutation fuzzer. fast-check picks an input from the corpus and a sequence of mutations. A mutation is kept if the
+// decoder accepts its result, so inputs drift far from the sample. A failing sequence is shrunk to the mutations that
+// cause the failure.
 import assert from 'node:assert/strict';
 import { fc } from '../support/fast-check.js';
 import { bufferOf, type Decoder, examine, FINDINGS, withCode } from './decoder.js';
@@ -8,9 +9,9 @@ import { edited } from './edits.js';
 export interface Plan {
   readonly seed: number;
   readonly executions: number;
-  /** One of so many accepted inputs is examined. That takes much longer than to decode it. */
+  /** The invariants are checked for one in this many accepted inputs, because checking is much slower than decoding. */
   readonly examineEvery: number;
-  /** Before it is decoded. */
+  /** Called with each input before it is decoded. */
   readonly onInput?: (input: Buffer) => void;
 }
 
@@ -23,10 +24,13 @@ const WALK = fc.array(fc.noBias(fc.noShrink(fc.nat())), { maxLength: 128, size: 
 const WALKS_AT_ONCE = 8;
 const isBadRequest = withCode('ERAFT_BAD_REQUEST');
 
-/** @throws Error (rejects) with the input as a line for the corpus */
+/** Fuzzes one decoder. On a finding, rejects with an error whose message has the input as a line for corpus.txt. */
 export async function fuzz(name: string, d: Decoder, plan: Plan): Promise<Tally> {
   const tally = { executions: 0, accepted: 0 };
-  /** A promise only where it has to be: one costs more than most decoders. */
+  /**
+   * Decodes one input and returns whether it was accepted. Returns a promise only when necessary, because a promise
+   * costs more than most decoders.
+   */
   const run = (input: Buffer, isExamined = true): boolean | Promise<boolean> => {
     const found = (cause: unknown): never => {
       throw new Error(`${cause}\nfor test/fuzz/corpus.txt: ${name}:${input.toString('hex')}`, { cause });
@@ -48,7 +52,7 @@ export async function fuzz(name: string, d: Decoder, plan: Plan): Promise<Tally>
   };
 
   const corpus = d.samples.map(bufferOf);
-  for (const [i, sample] of corpus.entries()) assert.ok(await run(sample), `${name} refuses its sample ${i}`);
+  for (const [i, sample] of corpus.entries()) assert.ok(await run(sample), `${name} rejects its own sample ${i}`);
   corpus.push(...FINDINGS.filter(([owner]) => owner === name).map(([, input]) => input));
   for (const input of corpus)
     for (let end = input.length; end >= 0; end--) await run(Buffer.from(input.subarray(0, end)));

@@ -1,4 +1,4 @@
-// A long run of a Rust target. native/core/src/fuzz/guided.rs is the other side.
+// Runs a Rust fuzz target under libFuzzer. The Rust side is in native/core/src/fuzz/guided.rs.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -10,7 +10,9 @@ import type { Outcome, Run } from './outcome.js';
 
 const INPUT_BYTES_MAX = 1024;
 
-/** Compiles native/fuzz with coverage instrumentation, and returns the directory that has a program for each target. */
+/**
+ * Compiles native/fuzz with coverage instrumentation, and returns the directory that contains one binary per target.
+ */
 export async function buildFuzzers(): Promise<string> {
   const { run } = await import(pathToFileURL(join(ROOT, 'scripts/lib/commands.mjs')).href);
   const args = ['build', '--release', '--locked', '--workspace', '--bins', '--features', 'eraft-fuzz/libfuzzer'];
@@ -18,12 +20,17 @@ export async function buildFuzzers(): Promise<string> {
   return join(ROOT, 'target/release');
 }
 
-/** @param folder - has the program. What reaches new code is kept there for the next run, and so is what fails. */
+/**
+ * Runs one target.
+ *
+ * @param binDir - The directory of the binaries. Inputs that increase coverage are saved there for the next run, and so
+ *   are failing inputs.
+ */
 export async function runLibFuzzer({ target, seed, executions }: Run, folder: string): Promise<Outcome> {
   const program = join(folder, target);
   const corpus = `${program}-corpus`;
   mkdirSync(corpus, { recursive: true });
-  // Its timeout goes by the clock on the wall. The program has one of its own.
+  // libFuzzer's timeout is disabled because it uses wall-clock time. The binary detects hangs itself.
   const flags = {
     seed,
     runs: executions,
@@ -58,5 +65,5 @@ function findingIn(output: string, program: string): string {
   const names = /^decoders: (.+)/m.exec(output)?.[1]?.split(' ') ?? [];
   const input = readFileSync(file);
   const why = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];
-  return `${why}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nthis input alone: ${program} ${file}`;
+  return `${why}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nto run only this input: ${program} ${file}`;
 }

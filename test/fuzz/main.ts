@@ -1,4 +1,4 @@
-// `npm run test:fuzz`: long runs, one target after the other.
+// The entry point of `npm run test:fuzz`. Fuzzes the selected targets one after another.
 import { parseArgs } from 'node:util';
 import { SEED } from '../support/seeds.js';
 import { buildFuzzers, runLibFuzzer } from './libfuzzer.js';
@@ -8,12 +8,12 @@ import { runInThread } from './thread.js';
 const ALL = [...Object.keys(TARGETS), ...RUST_TARGETS];
 const USAGE = `usage: npm run test:fuzz -- [--executions N] [--seed N] [TARGET…]
 
-  --executions  of each target (default 1e6)
-  --seed        from 1 (default: ERAFT_SEED, or 1)
+  --executions  inputs per target (default 1e6)
+  --seed        a positive integer (default: ERAFT_SEED, or 1)
   TARGET        ${ALL.join(', ')} (default: all)
 `;
 
-/** @returns the exit code */
+/** Runs the targets and returns the exit code. */
 async function main(args: string[]): Promise<number> {
   const { values, positionals } = parseArgs({
     args,

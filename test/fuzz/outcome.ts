@@ -1,10 +1,10 @@
 import type { Tally } from './fuzzer.js';
 
-/** Of a long run of one target. */
+/** The result of a long run of one target. */
 export interface Outcome extends Tally {
-  /** Of processor time. */
+  /** CPU time used, in seconds. */
   readonly seconds: number;
-  /** Each says what went wrong, and with which input. */
+  /** One description per failure, with the input that caused it. */
   readonly findings: readonly string[];
 }
 

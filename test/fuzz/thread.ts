@@ -1,24 +1,27 @@
-// A long run of a TypeScript target, on a thread of its own: so an input that hangs can be told.
+// Runs a TypeScript fuzz target in a worker thread, so that the main thread can detect and report an input that hangs.
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
 import { fuzz } from './fuzzer.js';
 import type { Outcome, Run } from './outcome.js';
 import { TARGETS } from './targets/index.js';
 
-/** Of processor time for one input: a process that is stopped or starved does not hang. */
+/**
+ * The CPU time after which an input counts as a hang. With wall-clock time, a stopped or starved process would look
+ * like one.
+ */
 const HANG_SECONDS = 10;
 const EXAMINE_EVERY = 32;
-/** More than a walk can make. */
+/** Larger than any input that a mutation sequence can produce. */
 const INPUT_BYTES_MAX = 64 * 1024;
 
-/** What the thread is at. */
+/** The worker's current input, in memory that it shares with the main thread. */
 interface Shared {
-  /** How many inputs there were, which decoder has this one, and its length. */
+  /** The number of inputs so far, the index of the current decoder, and the length of the current input. */
   readonly numbers: Uint32Array;
   readonly input: Uint8Array;
 }
 
-function seconds(): number {
+function cpuSeconds(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1e6;
 }
@@ -28,7 +31,7 @@ export async function runInThread(run: Run): Promise<Outcome> {
     numbers: new Uint32Array(new SharedArrayBuffer(12)),
     input: new Uint8Array(new SharedArrayBuffer(INPUT_BYTES_MAX)),
   };
-  const started = seconds();
+  const started = cpuSeconds();
   const worker = new Worker(new URL(import.meta.url), {
     workerData: { run, shared },
     resourceLimits: { maxOldGenerationSizeMb: 256 },
@@ -36,19 +39,19 @@ export async function runInThread(run: Run): Promise<Outcome> {
   let [seen, since] = [0, started];
   const watch = setInterval(() => {
     const count = Atomics.load(shared.numbers, 0);
-    if (count !== seen) [seen, since] = [count, seconds()];
-    else if (seconds() - since > HANG_SECONDS) worker.emit('error', new Error('an input hangs'));
+    if (count !== seen) [seen, since] = [count, cpuSeconds()];
+    else if (cpuSeconds() - since > HANG_SECONDS) worker.emit('error', new Error('the decoder hangs on an input'));
   }, 1_000);
   try {
     const [outcome] = await once(worker, 'message');
-    return { ...outcome, seconds: seconds() - started };
+    return { ...outcome, seconds: cpuSeconds() - started };
   } catch (error) {
     const [executions = 0, place = 0, length] = shared.numbers;
     const line = `${Object.keys(TARGETS[run.target] ?? {})[place]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
     return {
       executions,
       accepted: 0,
-      seconds: seconds() - started,
+      seconds: cpuSeconds() - started,
       findings: [`${error}\nfor test/fuzz/corpus.txt: ${line}`],
     };
   } finally {
@@ -61,7 +64,7 @@ async function work(
   { target, seed, executions: all }: Run,
   { numbers, input }: Shared,
 ): Promise<Omit<Outcome, 'seconds'>> {
-  Error.stackTraceLimit = 0; // stacks would take most of the time
+  Error.stackTraceLimit = 0; // Capturing stack traces would dominate the run time.
   const decoders = Object.entries(TARGETS[target] ?? {});
   const outcome = { executions: 0, accepted: 0, findings: [] as string[] };
   const onInput = (bytes: Buffer): void => {

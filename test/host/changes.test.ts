@@ -1,4 +1,4 @@
-// What a leader makes of a wish for other members, as tables.
+// How a leader turns a membership request into a target configuration, or rejects it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Changes, changed } from '../../ts/host/members/changes.js';
@@ -23,18 +23,18 @@ function replace(id: number, by: number, ...away: readonly number[]): readonly n
   return found && [...found.members].filter(([, { role }]) => role === ROLE.voter).map(([one]) => one);
 }
 
-test('a replica that runs does not give way to one that does not, whichever was named first', () => {
+test('replacing a running node with an unreachable node or a voter is rejected, with a hint to swap the arguments', () => {
   assert.deepEqual(replace(3, 4, 3), [1, 2, 4]);
-  assert.deepEqual(replace(3, 4), [1, 2, 4], 'before its machine is switched off');
+  assert.deepEqual(replace(3, 4), [1, 2, 4], 'a node can be replaced while it is still running');
   const swapped = { code: 'ERAFT_BAD_REQUEST', message: /eraft node replace 3 4/ };
   assert.throws(() => replace(4, 3, 3), swapped);
   assert.throws(() => replace(4, 3), swapped);
   assert.throws(() => replace(2, 3, 3), { code: 'ERAFT_BAD_REQUEST', message: /eraft node replace 3 2/ });
-  assert.equal(replace(3, 4, 4), null, 'it has just joined, and is not connected yet');
-  assert.equal(replace(3, 4, 3, 4), null, 'neither runs: it may come');
+  assert.equal(replace(3, 4, 4), null, 'the request waits while the replacement is not connected yet');
+  assert.equal(replace(3, 4, 3, 4), null, 'the request waits if neither node is running');
 });
 
-test('the only one that votes may leave when others have joined: one of them votes in its place, as soon as it keeps up', () => {
+test('removing the only voter promotes a learner once it has caught up, and fails if there is no learner', () => {
   const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
   const members = new Map([3, 4, 5].map((id) => [id, { uid: `${id}`, role: role(id), address: '' }]));
   const leave = (...ready: readonly number[]): unknown => {
@@ -52,19 +52,19 @@ test('the only one that votes may leave when others have joined: one of them vot
   assert.throws(() => changed(alone, { what: 'remove', id: 3 }, view), { code: 'ERAFT_BAD_REQUEST' });
 });
 
-test('a shard does not move to nodes of which most are away, although they have all of it', () => {
+test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
   const place = (nodes: readonly number[], ...away: readonly number[]): readonly number[] | null => {
     const view = { isConnected: (id: number) => !away.includes(id), keepsUp: () => true };
     const found = changed(conf, { what: 'place', nodes }, view);
     return found && [...found.members.keys()];
   };
   assert.deepEqual(place([3]), [3]);
-  assert.equal(place([3], 3), null, 'nobody could decide anything any more');
+  assert.equal(place([3], 3), null, 'the group would have no quorum');
   assert.equal(place([2, 3], 3), null);
   assert.deepEqual(place([1, 2, 4], 2), [1, 2, 4]);
 });
 
-test('of two founders that have never run, none can go first: it says what can be done', () => {
+test('a removal fails with an error that names the nodes if another initial node has never started', () => {
   const view = { isConnected: (id: number) => id < 4, keepsUp: (id: number) => id < 4 };
   const founded = (...met: readonly number[]): GroupConf => {
     const { members, ...rest } = foundedBy([1, 2, 3, 4, 5]);
@@ -85,7 +85,7 @@ test('of two founders that have never run, none can go first: it says what can b
   assert.deepEqual([...(left?.members.keys() ?? [])], [1, 2, 3, 4]);
 });
 
-test('a change that Raft cannot begin yet stays queued, and does not delay the change behind it', () => {
+test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
   const view = { isConnected: () => true, keepsUp: () => true };
   const changes = new Changes();
   for (const id of [3, 4]) changes.ask({ what: 'remove', id }, () => true, assert.ifError);

@@ -33,19 +33,19 @@ function bench() {
   return { time, news, woken: () => woken };
 }
 
-test('a commit index alone waits for the next append, which says it too', () => {
+test('a heartbeat that carries only a commit index is held, and dropped if an append follows', () => {
   const { time, news, woken } = bench();
   assert.deepEqual(told(news.pass([append(2, 0), append(3, 0)])), ['append to 2: 0', 'append to 3: 0']);
   assert.deepEqual(news.pass([heartbeat(2, 1), heartbeat(3, 1)]), []);
   assert.deepEqual(told(news.pass([append(2, 1)])), ['append to 2: 1']);
-  assert.deepEqual(news.takeDue(), [], 'nothing has waited long');
+  assert.deepEqual(news.takeDue(), [], 'no held heartbeat is due yet');
   time.runTo(100);
-  assert.equal(woken(), 1, 'one timer for all');
-  assert.deepEqual(told(news.takeDue()), ['heartbeat to 3: 1'], 'the other has heard it from its append');
+  assert.equal(woken(), 1, 'all followers share one timer');
+  assert.deepEqual(told(news.takeDue()), ['heartbeat to 3: 1'], 'follower 2 already received the commit index in an append');
   assert.deepEqual(news.takeDue(), []);
 });
 
-test('the last of several is the one that leaves, and a next one gets a timer of its own', () => {
+test('of several held heartbeats only the latest is sent, and a later one starts a new timer', () => {
   const { time, news, woken } = bench();
   news.pass([append(2, 0)]);
   for (const commit of [1, 2, 3]) news.pass([heartbeat(2, commit)]);
@@ -57,16 +57,16 @@ test('the last of several is the one that leaves, and a next one gets a timer of
   assert.equal(woken(), 2);
 });
 
-test('what somebody waits for never waits: the first word of a term, and the round of a read', () => {
+test("a heartbeat is sent immediately if it is the term's first message or carries a new ReadIndex round", () => {
   const { news } = bench();
   assert.deepEqual(told(news.pass([heartbeat(2, 1)])), ['heartbeat to 2: 1']);
   assert.deepEqual(told(news.pass([heartbeat(2, 1, 1)])), ['heartbeat to 2: 1']);
   assert.deepEqual(told(news.pass([heartbeat(2, 1, 2)])), ['heartbeat to 2: 1']);
   assert.deepEqual(news.pass([heartbeat(2, 2, 2)]), []);
-  assert.deepEqual(told(news.pass([heartbeat(2, 2, 2, 4)])), ['heartbeat to 2: 2'], 'another term, the same round');
+  assert.deepEqual(told(news.pass([heartbeat(2, 2, 2, 4)])), ['heartbeat to 2: 2'], 'a new term is sent even if the round is unchanged');
 });
 
-test('a stopped replica says nothing more', () => {
+test('after stop, a held heartbeat does not fire the timer', () => {
   const { time, news, woken } = bench();
   news.pass([append(2, 0)]);
   news.pass([heartbeat(2, 1)]);
@@ -75,7 +75,7 @@ test('a stopped replica says nothing more', () => {
   assert.equal(woken(), 0);
 });
 
-test('many groups wait longer and together, but never for more than a tick', () => {
+test('with many groups, held heartbeats wait longer and are released together, within one tick', () => {
   const time = new VirtualTime();
   const tide = new Tide(new ProcessClock(time));
   const wokenAt = new Set<number>();

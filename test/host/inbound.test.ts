@@ -1,4 +1,5 @@
-// What a leader's records may be. Once one is committed, whatever is wrong with it would be wrong on every replica, for good.
+// Validation of records received from a leader. An invalid record that was committed would permanently affect every
+// replica.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Inbound } from '../../ts/host/log/inbound.js';
@@ -23,7 +24,10 @@ const SOUND = {
 };
 const END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
 
-/** Takes one record behind entry 7, as the storage has found it. */
+/**
+ * Passes an append with one record after entry 7 to Inbound, and asserts that it is accepted. `overrides` changes the
+ * record's header fields or payload.
+ */
 function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   const { payload, ...record } = { ...SOUND, ...changes };
   const bytes = RECORD_HEADER_BYTES + payload.length;
@@ -50,14 +54,14 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
 
 const confIn = (number: number): Uint8Array => encodeGroupConf(foundedBy([1], { number, since: '1.4.0' }));
 
-test('a record that follows is taken', () => {
+test('a valid record that follows the end of the log is accepted', () => {
   take({});
   take({ time: END.time + 60_000 });
   take({ firstRevision: 70 + 2 ** 32 });
   take({ kind: RECORD_KINDS.conf, payload: confIn(2) });
 });
 
-test('one that no leader makes is refused, with the reason', () => {
+test('a record that no correct leader could produce is rejected with the reason', () => {
   const refused: [changes: Partial<typeof SOUND>, label: string][] = [
     [{ index: 9 }, 'index gap'],
     [{ kind: RECORD_KINDS.conf, payload: confIn(3) }, 'unsupported feature level'],
@@ -76,7 +80,7 @@ test('one that no leader makes is refused, with the reason', () => {
   }
 });
 
-test('one that takes the place of others is no further ahead of them than one behind them may be', () => {
+test('a record that overwrites entries may have a lower time and revision, but has the same upper bounds', () => {
   const longer = { ...END, index: 9, nextRevision: 80 };
   take({ time: 1, firstRevision: 1 }, longer);
   take({ time: longer.time + 60_000 }, longer);
@@ -88,6 +92,6 @@ test('one that takes the place of others is no further ahead of them than one be
     () => take({ firstRevision: 2 ** 52 }, longer),
     goldenError('replacement: revision too high', 'ERAFT_BAD_REQUEST', { mentions: [80] }),
   );
-  // Behind an entry that this log does not have nothing is known, and nothing is taken.
+  // If the log lacks the preceding entry, the bounds are not checked, because the Raft core rejects the append.
   take({ time: 2 ** 50, firstRevision: 2 ** 50 }, longer, false);
 });

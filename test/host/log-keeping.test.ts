@@ -1,9 +1,12 @@
-// How much of the log stays: for whom, and for how long.
+// The log retention policy: up to which index the log is compacted.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { cutTo, type LogKept } from '../../ts/host/log/keeping.js';
 
-/** A log of entries 1 to 100, 10 bytes each; the store has all of them, and so has every member but one, which has 20. */
+/**
+ * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all entries
+ * and the slowest member has 20.
+ */
 function kept(
   o: Partial<Omit<LogKept, 'limits' | 'node'>> & Partial<LogKept['limits']> & { truncatable?: number },
 ): number {
@@ -28,44 +31,44 @@ function kept(
   });
 }
 
-test('below its limit the log is kept for every member', () => {
+test('within its limit, the log is retained for the slowest member', () => {
   assert.equal(kept({}), 20);
   assert.equal(kept({ maxLogBytes: 1_000 }), 20);
 });
 
-test('beyond it, by bytes or by entries, only its newest part stays', () => {
+test('above the byte or entry limit, only the trailing part of the log is retained', () => {
   assert.equal(kept({ maxLogBytes: 999 }), 70);
   assert.equal(kept({ maxLogEntries: 99 }), 70);
-  assert.equal(kept({ maxLogEntries: 10 }), 95, 'of many small entries, fewer bytes than asked for');
-  assert.equal(kept({ maxLogBytes: 998, trailingLogBytes: 5_000 }), 51, 'not more than half of the limit stays');
-  assert.equal(kept({ maxLogBytes: 998, truncatable: 90 }), 90, 'what everybody has goes');
+  assert.equal(kept({ maxLogEntries: 10 }), 95, 'a low entry limit retains less than trailingLogBytes');
+  assert.equal(kept({ maxLogBytes: 998, trailingLogBytes: 5_000 }), 51, 'at most half of the limit is retained');
+  assert.equal(kept({ maxLogBytes: 998, truncatable: 90 }), 90, 'entries that all members have are compacted');
 });
 
-test('without a limit it is kept however long it is, unless somebody asks', () => {
+test('without a limit, the log is retained for the slowest member unless compaction is requested', () => {
   assert.equal(kept({ maxLogBytes: -1 }), 20);
   assert.equal(kept({ maxLogBytes: -1, requested: true }), 70);
 });
 
-test('never past what the store has on disk', () => {
+test("the log is never compacted past the store's flushed index", () => {
   for (const requested of [false, true]) assert.equal(kept({ maxLogBytes: 0, requested, flushed: 7 }), 7);
 });
 
-test('the log behind a snapshot that is on its way stays, up to twice the limit', () => {
+test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
   assert.equal(kept({ maxLogBytes: 999, keepsLogFrom: 50 }), 50);
   assert.equal(kept({ maxLogBytes: -1, requested: true, keepsLogFrom: 50 }), 50);
   assert.equal(kept({ maxLogBytes: 499, keepsLogFrom: 50 }), 76);
   assert.equal(
     kept({ maxLogBytes: 499, keepsLogFrom: 50, logTimes: 4 }),
     50,
-    'or longer, when the last one came too late',
+    'the limit is extended after a snapshot became obsolete',
   );
   assert.equal(kept({ maxLogEntries: 49, keepsLogFrom: 50 }), 76);
-  assert.equal(kept({ keepsLogFrom: 5 }), 5, 'also of what everybody else has');
+  assert.equal(kept({ keepsLogFrom: 5 }), 5, 'entries are retained even if all other members have them');
 });
 
-test('the limits are for all groups together, and so is what stays', () => {
+test('with several groups, the limits and the trailing bytes are shared among them', () => {
   assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 } }), 20);
   assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }), 97);
   const beside = { total: { groups: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
-  assert.equal(kept(beside), 20, 'a quiet group keeps its few entries beside a busy one');
+  assert.equal(kept(beside), 20, 'a small log is retained even if another group exceeds the limit');
 });

@@ -1,4 +1,4 @@
-// The time of the first record that a leader makes, from what its log says when it is opened.
+// The log time of a new leader's first record, which is derived from the recovered log.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
@@ -27,7 +27,7 @@ const RECOVERY = {
   confRecords: [],
 };
 
-/** The time of the record with which replica 1, alone, begins its leadership. */
+/** Returns the log time of the first record that replica 1 writes as the leader of a single-voter group. */
 function timeOfFirstRecord(recovery: GroupRecovery): number {
   const times: number[] = [];
   const log = {
@@ -66,10 +66,10 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     group.durable(1);
   }
   const [time] = times;
-  assert.ok(time !== undefined, 'nobody became leader');
+  assert.ok(time !== undefined, 'the replica did not become the leader');
   return time;
 }
 
-test('a leader begins where its log ends', () => {
+test("a new leader's first record continues from the log time of the last recovered record", () => {
   assert.equal(timeOfFirstRecord(RECOVERY as unknown as GroupRecovery), 7_000);
 });

@@ -42,7 +42,7 @@ function hello(from: Membership, to: number): PeerHello {
   };
 }
 
-/** The first members, with the uids that are known of them. */
+/** Returns an initial configuration with the given node ids and directory ids. A null directory id is unknown. */
 function conf(uids: readonly (readonly [number, string | null])[]): GroupConf {
   const founded = foundedBy(
     uids.map(([id]) => id),
@@ -65,22 +65,22 @@ function replica(id: number, founders: readonly number[], { blank = false, saved
 const fresh = (id: number, founders: readonly number[], saved?: Uint8Array, own = uid(id)): Membership =>
   replica(id, founders, { blank: true, saved, own });
 
-test('a store alone asks nobody', () => {
+test('a standalone store is admitted without confirmation from any peer', () => {
   const alone = fresh(1, [1]);
   assert.deepEqual([alone.standing, alone.askedOf, alone.mayBeAdmitted], ['blank', 0, true]);
 });
 
-test('an answer counts only when it is on the disk of who gives it', () => {
+test("a peer's confirmation counts only once the peer has persisted the directory id", () => {
   const [a, b] = [fresh(1, [1, 2]), fresh(2, [1, 2])];
-  assert.ok(b.onHello(hello(a, 2)), 'something new to save');
+  assert.ok(b.onHello(hello(a, 2)), 'the hello changes state that must be persisted');
   a.onHello(hello(b, 1));
-  assert.equal(a.mayBeAdmitted, false, 'noted, and not yet durable');
+  assert.equal(a.mayBeAdmitted, false, 'the peer has recorded the id, but not durably');
   b.saved(b.encode());
   a.onHello(hello(b, 1));
   assert.equal(a.mayBeAdmitted, true);
 });
 
-test('what is on disk beats the option; a conf record beats what a replica noted by itself', () => {
+test('a saved configuration overrides the initial cluster option, and a configuration entry overrides both', () => {
   const saved = encodeGroupConf(
     conf([
       [1, uid(1)],
@@ -112,12 +112,12 @@ test('what is on disk beats the option; a conf record beats what a replica noted
       6,
     ),
     [],
-    'null takes nothing back',
+    'a null directory id does not erase a known one',
   );
   assert.equal(a.uidOf(2), uid(2));
 });
 
-test('a replica whose place is known to be another uid is a stranger, from the first moment or from a conf record on', () => {
+test('a node has an identity mismatch if its saved or adopted configuration records another directory id for it', () => {
   const saved = encodeGroupConf(
     conf([
       [1, uid(9)],
@@ -136,9 +136,9 @@ test('a replica whose place is known to be another uid is a stranger, from the f
   assert.equal(member.standing, 'stranger');
 });
 
-test('a leader vouches for those alone that have lived, and says so once for each leadership', () => {
+test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
   const leader = replica(1, [1, 2, 3], {});
-  leader.onHello(hello(fresh(2, [1, 2, 3]), 1)); // blank: it may come and go
+  leader.onHello(hello(fresh(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
   const lived = replica(3, [1, 2, 3], {});
   leader.onHello(hello(lived, 1));
   const proposed = leader.propose(away) ?? assert.fail();
@@ -156,7 +156,7 @@ test('a leader vouches for those alone that have lived, and says so once for eac
   assert.notEqual(leader.propose(away), null);
 });
 
-test('the level rises to what all members understand, learners too, while all are there; and it never falls', () => {
+test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
   const leader = replica(1, [1, 2, 3], {});
   const members = new Map(leader.conf.members).set(4, { uid: uid(4), role: ROLE.learner, address: '' });
   const levelWith = (level: number, others: readonly [number, number, number]): number => {
@@ -178,7 +178,7 @@ test('the level rises to what all members understand, learners too, while all ar
   for (const [now, others, next] of cases) assert.equal(levelWith(now, others), next, `${now}, others ${others}`);
 });
 
-test('what a snapshot says of members is noted where nothing is known, and takes nothing back', () => {
+test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
   const saved = encodeGroupConf(
     conf([
       [1, uid(1)],
@@ -196,15 +196,15 @@ test('what a snapshot says of members is noted where nothing is known, and takes
       [5, uid(5)],
     ]),
   );
-  assert.deepEqual([a.uidOf(3), a.knownUid(3)], [null, null], 'not before the disk has it');
+  assert.deepEqual([a.uidOf(3), a.knownUid(3)], [null, null], 'the id is not used before it is durable');
   a.note(decodeGroupConf(bytes), 5);
   assert.ok(a.saved(bytes));
   assert.deepEqual([a.uidOf(2), a.knownUid(3), a.uidOf(4), a.uidOf(5)], [uid(2), uid(3), null, undefined]);
 });
 
-// The claim of membership.ts, by brute force: replicas meet in any order, snapshots bring what others hold, disks are emptied,
-// saving takes its time.
-test('of two disks in one place, at most one ever lives', () => {
+// Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
+// directory ids, saves are delayed, and one data directory is replaced with an empty one.
+test('of two data directories with the same node id, at most one is ever admitted', () => {
   const size = fc.integer({ min: 2, max: 7 });
   const meetings = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
   fc.assert(
@@ -218,9 +218,11 @@ test('of two disks in one place, at most one ever lives', () => {
           if (a === undefined || b === undefined || a === b) continue;
           const known = b.uidOf(a.id);
           const knownToA = a.uidOf(b.id);
-          if ((known !== null && known !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue; // refused
+          // The connection is rejected.
+          if ((known !== null && known !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue;
           const [ofA, ofB] = [hello(a, b.id), hello(b, a.id)];
-          if ((ofA.knownUid ?? b.uid) !== b.uid || (ofB.knownUid ?? a.uid) !== a.uid) continue; // refused
+          // The connection is rejected.
+          if ((ofA.knownUid ?? b.uid) !== b.uid || (ofB.knownUid ?? a.uid) !== a.uid) continue;
           b.onHello(ofA);
           a.onHello(ofB);
           for (const one of [a, b]) {

@@ -1,9 +1,9 @@
-// Snapshots of one replica, in memory: what a disk would keep of them, and answers that come when they are asked for.
+// An in-memory implementation of SnapshotFiles. Operations complete only when the test calls `runCallbacks`.
 import { EraftError } from '../../ts/base/errors.js';
 import type { AnnouncedSnapshot, Done, SnapshotFiles, SnapshotInfo } from '../../ts/host/snapshots/files.js';
 import type { SnapshotPoint } from '../../ts/raft/index.js';
 
-/** What survives a restart. */
+/** The snapshot files that survive a restart. */
 export interface SnapshotDisk {
   complete: { info: SnapshotInfo; chunks: Uint8Array[] } | null;
   partial: { announced: AnnouncedSnapshot; chunks: Uint8Array[] } | null;
@@ -11,7 +11,10 @@ export interface SnapshotDisk {
 
 export const emptyDisk = (): SnapshotDisk => ({ complete: null, partial: null });
 
-/** A disk with a snapshot of so many chunks of so many bytes; each begins with its number. */
+/**
+ * Returns a disk with a complete snapshot. Each chunk is filled with its 1-based number, which stands in for a
+ * checksum.
+ */
 export function diskWithSnapshot(
   index: number,
   term: number,
@@ -32,9 +35,9 @@ function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): 
 export class MemorySnapshots implements SnapshotFiles {
   readonly disk: SnapshotDisk;
   readonly held: string[] = [];
-  /** The next answer is this error. */
+  /** If set, the next operation fails with this error. */
   failure: EraftError | null = null;
-  /** What `make` makes. */
+  /** The snapshot that `create` will produce. */
   next: SnapshotDisk['complete'] = null;
   makes = 0;
   reads: number[] = [];
@@ -45,7 +48,7 @@ export class MemorySnapshots implements SnapshotFiles {
     this.disk = disk;
   }
 
-  /** Gives the answers that are due. False: none was. */
+  /** Completes all pending operations. Returns false if there were none. */
   run(): boolean {
     const answers = this.#answers;
     this.#answers = [];
@@ -101,7 +104,7 @@ export class MemorySnapshots implements SnapshotFiles {
     this.#answer(done, () => {
       const { partial } = this.disk;
       if (partial === null || chunk !== partial.chunks.length || copy[0] !== chunk + 1)
-        throw new EraftError('ERAFT_DATA_DAMAGED', `chunk ${chunk} is damaged`);
+        throw new EraftError('ERAFT_DATA_DAMAGED', `chunk ${chunk} is corrupt`);
       partial.chunks.push(copy);
       const { index, term, id, chunks } = partial.announced;
       if (partial.chunks.length === chunks) {

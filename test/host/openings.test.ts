@@ -1,4 +1,5 @@
-// Who remembers which start of whom, and what a replica concludes from it.
+// Rollback detection: nodes remember their peers' incarnations, so that a node can detect that it was started from an
+// older copy of its data directory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Openings } from '../../ts/host/members/openings.js';
@@ -8,7 +9,7 @@ import { maskNumbers } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-/** A folder with the numbers of its openings; a copy goes on from them. */
+/** A data directory that records its incarnations. A copy has only the incarnations that existed when it was made. */
 class Folder {
   readonly openings: string[];
   #notes: Uint8Array;
@@ -46,38 +47,40 @@ class Folder {
 
 const uidOf = (id: number): string => `${id}`.repeat(16);
 
-/** What replica `from` says to `to`. */
+/** Returns the hello that node `from` sends to node `to`. */
 function say(from: number, one: Openings, to: number, uid = uidOf(from)): PeerHello {
   const { boot } = one;
   const said = { replica: from, uid, boot, knownBoots: one.knownOf(to, uidOf(to)), continues: one.continuedFrom(to) };
   return said as PeerHello;
 }
 
-/** Replica `from` says hello to `to`, which returns what follows for it. */
+/**
+ * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
+ */
 function hello(from: number, one: Openings, to: number, other: Openings, uid = uidOf(from)): string {
   return other.onHello(say(from, one, to, uid));
 }
 
-test('a folder that is opened again and again knows all that others remember of it', () => {
+test('a node that restarts repeatedly on the same data directory detects no rollback', () => {
   const [first, second] = [new Folder(), new Folder()];
   let two = second.open(100);
   for (let life = 1; life < 10; life++) {
     const one = first.open(life);
-    if (life % 3 === 0) continue; // it met nobody
+    if (life % 3 === 0) continue; // This incarnation contacts no peer.
     if (life === 5) two = second.open(105);
     assert.deepEqual([hello(1, one, 2, two), hello(2, two, 1, one), hello(1, one, 2, two)], ['', '', '']);
     assert.equal(two.knownOf(1, uidOf(1)).at(-1), one.boot);
   }
 });
 
-test('hellos that cross are followed by another one, or the last start would not be remembered', () => {
+test("when two hellos cross, the node sends another one so that its peer records the new incarnation", () => {
   const first = new Folder();
   const two = new Folder().open(100);
   hello(1, first.open(1), 2, two);
   const one = first.open(2);
   const crossing = [say(1, one, 2), say(2, two, 1)] as const;
   two.onHello(crossing[0]);
-  assert.ok(!one.owesHello(2), 'it has not heard anything yet');
+  assert.ok(!one.owesHello(2), 'no further hello is needed before one has been received');
   one.onHello(crossing[1]);
   assert.notEqual(two.knownOf(1, uidOf(1)).at(-1), one.boot);
   assert.ok(one.owesHello(2));
@@ -86,7 +89,7 @@ test('hellos that cross are followed by another one, or the last start would not
   assert.ok(!one.owesHello(2));
 });
 
-test('an old copy hears of what it has forgotten, at every start, until it has been given everything back', () => {
+test('a node started from an older copy detects the rollback on every start until it is repaired', () => {
   const [first, second] = [new Folder(), new Folder()];
   let two = second.open(100);
   hello(1, first.open(1), 2, two);
@@ -96,7 +99,7 @@ test('an old copy hears of what it has forgotten, at every start, until it has b
     hello(2, two, 1, later);
     hello(1, later, 2, two);
   }
-  two = second.open(101); // it remembers
+  two = second.open(101); // Node 2 remembers the incarnations across its own restart.
   for (const start of [3, 4]) {
     const copied = old.open(start);
     for (let i = 0; i < 2; i++) {
@@ -109,10 +112,10 @@ test('an old copy hears of what it has forgotten, at every start, until it has b
     hello(1, copied, 2, two);
     assert.equal(two.knownOf(1, uidOf(1)).at(-1), copied.boot);
   }
-  assert.equal(hello(2, two, 1, old.open(5)), '', 'what follows is an ordinary start');
+  assert.equal(hello(2, two, 1, old.open(5)), '', 'the start after the repair detects no rollback');
 });
 
-test('what was given back stays accounted for, also when nobody has heard so before the next start', () => {
+test('a completed repair is remembered, even if the node restarts before it contacts a peer', () => {
   const [first, second] = [new Folder(), new Folder()];
   const two = second.open(100);
   const old = first.copy();
@@ -123,7 +126,7 @@ test('what was given back stays accounted for, also when nobody has heard so bef
   assert.equal(hello(2, two, 1, old.open(3)), '');
 });
 
-test('who has been given everything back is not reminded of an earlier start by an old copy of another replica', () => {
+test("after a repair, an older copy of a peer's directory does not cause another rollback detection", () => {
   const [first, second, third] = [new Folder(), new Folder(), new Folder()];
   const three = third.open(200);
   const old = first.copy();
@@ -149,7 +152,7 @@ test('who has been given everything back is not reminded of an earlier start by 
   assert.equal(hello(2, otherOld.open(105), 1, one), '');
 });
 
-test('a replica with another uid is another one: nothing is told or concluded', () => {
+test('incarnations recorded for one directory id are not reported to a node with another directory id', () => {
   const [first, second] = [new Folder(), new Folder()];
   const two = second.open(100);
   hello(1, first.open(1), 2, two);

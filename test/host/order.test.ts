@@ -1,4 +1,4 @@
-// What a turn does first, and what it leaves for a later one.
+// The order of work within a turn, and the batching of proposals by group commit.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOST_TIMES } from '../../ts/host/options.js';
@@ -8,7 +8,7 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const KiB = 1024;
 
-test('records go to the peers before the thread that writes them is woken', async () => {
+test('a leader sends entries to its peers before it wakes the WAL writer thread', async () => {
   await using sim = new Simulation({ seed: 411 });
   const order: string[] = [];
   const endpoint = sim.hub.endpoint.bind(sim.hub);
@@ -46,7 +46,10 @@ test('records go to the peers before the thread that writes them is woken', asyn
   assert.deepEqual(ours.slice(submitted, submitted + 3), [`${leader} submit`, `${leader} flush`, `${leader} write`]);
 });
 
-/** A leader whose disk stands still with one record under way, and the puts that came since, each in a turn of its own. */
+/**
+ * Starts a cluster whose leader is partitioned and has one entry pending on a stalled disk. Then sends `puts` more
+ * writes, each in its own turn.
+ */
 async function gathering(seed: number, puts: number, value: string) {
   const sim = await Simulation.start({ seed });
   const leader = sim.untilLeader();
@@ -57,7 +60,7 @@ async function gathering(seed: number, puts: number, value: string) {
   const log = () => sim.node(leader).service.status();
   const first = log().lastIndex + 1;
   asker.send(leader, putFrame([{ key: 'first', value: '1' }]));
-  sim.until(() => log().lastIndex === first, 'the first record');
+  sim.until(() => log().lastIndex === first, 'the first entry');
   for (let i = 0; i < puts; i++) {
     asker.send(leader, putFrame([{ key: 'later', value }]));
     sim.run(1);
@@ -65,46 +68,46 @@ async function gathering(seed: number, puts: number, value: string) {
   return { sim, leader, asker, log, first };
 }
 
-test('commands gather while the record before them is on its way to the disk, and go together when it is there', async () => {
+test('commands that arrive during a WAL write are batched into one entry when the write completes', async () => {
   const { sim, leader, asker, log, first } = await gathering(412, 5, 'v');
   await using _ = sim;
   assert.equal(log().lastIndex, first);
   sim.process(leader).stalled = false;
-  sim.until(() => log().lastIndex > first, 'the next record');
+  sim.until(() => log().lastIndex > first, 'the next entry');
   assert.equal(log().lastIndex, first + 1);
   sim.hub.partition();
-  sim.until(() => asker.answers.size === 6, 'the answers');
+  sim.until(() => asker.answers.size === 6, 'the responses');
 });
 
-test('commands gather no longer than a majority needs, however slow our disk is', async () => {
+test("a batch is proposed once the previous entry commits, even if the leader's disk is still stalled", async () => {
   const { sim, log, first } = await gathering(413, 5, 'v');
   await using _ = sim;
   assert.equal(log().commitIndex, first - 1);
   sim.hub.partition();
-  sim.until(() => log().lastIndex > first, 'the next record', 300);
+  sim.until(() => log().lastIndex > first, 'the next entry', 300);
   assert.deepEqual([log().lastIndex, log().commitIndex], [first + 1, first]);
 });
 
-test('commands that fill a record wait for nothing', async () => {
+test('a batch that reaches the size limit is proposed without waiting', async () => {
   const { sim, log, first } = await gathering(414, 5, 'v'.repeat(25 * KiB));
   await using _ = sim;
   assert.equal(log().lastIndex, first + 1);
 });
 
-test('commands of all shards gather together, but for another shard no longer than a tick', async () => {
+test("a shard's commands wait for another shard's WAL write, but for at most one tick", async () => {
   await using sim = await Simulation.start({ seed: 415 });
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('m') });
   const lasts = (): (number | undefined)[] => [2, 3].map((id) => groupAt(sim, leader, id)?.node.lastIndex);
-  await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isCurrent === true), 'both are led');
+  await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isCurrent === true), 'both shards have a leader');
   const [left = 0, right = 0] = lasts();
   for (const other of sim.ids) if (other !== leader) sim.hub.cut(other, leader);
   sim.process(leader).stalled = true;
   const asker = new Asker(sim);
   asker.send(leader, of(2, putFrame([{ key: 'a', value: '1' }])));
-  sim.until(() => lasts()[0] === left + 1, 'the first record');
+  sim.until(() => lasts()[0] === left + 1, 'the first entry');
   asker.send(leader, of(3, putFrame([{ key: 'x', value: '1' }])));
   sim.run(1);
   assert.deepEqual(lasts(), [left + 1, right]);
-  sim.until(() => lasts()[1] === right + 1, 'a record of the other shard', HOST_TIMES.heartbeatIntervalMs);
+  sim.until(() => lasts()[1] === right + 1, 'an entry of the other shard', HOST_TIMES.heartbeatIntervalMs);
 });

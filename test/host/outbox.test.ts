@@ -9,18 +9,21 @@ import type { Network } from '../../ts/transport/network.js';
 
 const ENTRY_BYTES = 64;
 
-/** A log of which entries from `memoryFrom` on are in memory, and a network that notes what it is given. */
+/**
+ * An Outbox with a fake log and a network that records what is sent. Entries before `memoryFrom` must be read from
+ * disk.
+ */
 class Bench {
   readonly sent: { to: number; messages: string[]; tail: string }[] = [];
   readonly lost: number[] = [];
-  /** The tails as they were given, and who is to be told that they have left. */
+  /** The frame payloads passed to the network, each with the callback that reports that it was written. */
   readonly tails: { part: Uint8Array; gone: (() => void) | undefined }[] = [];
   readonly tags = new Tags();
   readonly fetched: { from: number; to: number; tag: number }[] = [];
   readonly outbox: Outbox;
   memoryFrom = 1;
   mayStillSend = true;
-  /** The follower has said that it has everything up to here. */
+  /** The highest index that the follower has acknowledged. */
   held = 0;
   reads = 0;
   up = true;
@@ -82,7 +85,7 @@ const append = (to: number, first: number, last: number): Message => {
 };
 const heartbeat = (to: number): Message => ({ type: 'heartbeat', ...leader, to });
 
-test('a turn is one frame for each peer, with the records of its appends; what two are told is read once', () => {
+test('a flush sends one frame per peer, and reads entries that go to two peers only once', () => {
   const b = new Bench();
   b.outbox.add(b.source, [append(2, 1, 2), heartbeat(2), append(3, 1, 2), append(2, 3, 3)]);
   assert.equal(b.sent.length, 0);
@@ -95,7 +98,7 @@ test('a turn is one frame for each peer, with the records of its appends; what t
   assert.equal(b.outbox.flush(), false);
 });
 
-test('appends wait in order behind one that comes from disk; heartbeats do not, nor do other peers', () => {
+test('a disk read delays later appends to the same peer, but not heartbeats or other peers', () => {
   const b = new Bench();
   b.memoryFrom = 5;
   b.outbox.add(b.source, [append(2, 1, 2), append(2, 3, 4), append(2, 5, 6), heartbeat(2), append(3, 5, 6)]);
@@ -114,7 +117,7 @@ test('appends wait in order behind one that comes from disk; heartbeats do not, 
   assert.deepEqual(b.sent, [rest]);
 });
 
-test('what the follower has said it holds is not sent again, however often it waits for the disk', () => {
+test('queued appends that the follower has acknowledged in the meantime are dropped', () => {
   const b = new Bench();
   b.memoryFrom = 100;
   for (let round = 0; round < 50; round++) b.outbox.add(b.source, [append(2, 1, 2), append(2, 3, 4)]);
@@ -123,30 +126,30 @@ test('what the follower has said it holds is not sent again, however often it wa
   b.answer();
   b.outbox.flush();
   assert.deepEqual(b.sent.splice(0), []);
-  assert.equal(b.fetched.length, 1, 'the next read is of what it lacks');
+  assert.equal(b.fetched.length, 1, 'only the unacknowledged entries are read next');
   b.answer();
   b.outbox.flush();
   assert.deepEqual(b.sent, [{ to: 2, messages: ['append 5-6'], tail: '<5><6>' }]);
   assert.deepEqual(b.lost, []);
 });
 
-test('bytes that come when the leadership has ended, or not at all, are not sent; the core is told of the loss', () => {
-  for (const spoilt of ['the disk', 'the leadership']) {
+test('if a disk read fails or leadership ends during it, the appends are dropped and the failure is reported', () => {
+  for (const spoilt of ['disk error', 'leadership lost']) {
     const b = new Bench();
     b.memoryFrom = 5;
     b.outbox.add(b.source, [append(2, 1, 2), append(2, 5, 6)]);
-    b.mayStillSend = spoilt === 'the disk';
-    b.answer(spoilt === 'the disk' ? 45 : 0);
+    b.mayStillSend = spoilt === 'disk error';
+    b.answer(spoilt === 'disk error' ? 45 : 0);
     b.outbox.flush();
     assert.deepEqual([b.sent, b.lost], [[], [2]]);
     b.mayStillSend = true;
     b.outbox.add(b.source, [append(2, 5, 5)]);
     b.outbox.flush();
-    assert.equal(b.sent.length, 1, 'nothing waits for ever');
+    assert.equal(b.sent.length, 1, 'later appends are not blocked');
   }
 });
 
-test('a frame that finds no way is a loss for whoever had appends in it, and for nobody else', () => {
+test('a frame that cannot be sent is reported as a failure only if it contains appends', () => {
   const b = new Bench();
   b.up = false;
   b.outbox.add(b.source, [heartbeat(2), append(3, 1, 1)]);
@@ -154,7 +157,7 @@ test('a frame that finds no way is a loss for whoever had appends in it, and for
   assert.deepEqual(b.lost, [3]);
 });
 
-test('memory for what comes from disk is used again, and not before the network is done with it', () => {
+test('the buffer of a disk read is reused only after the network has released it', () => {
   const bench = new Bench();
   bench.memoryFrom = 100;
   const readOne = (first: number): void => {
@@ -173,7 +176,7 @@ test('memory for what comes from disk is used again, and not before the network 
   readOne(3);
   assert.equal(bench.tails[2]?.part.buffer, one?.part.buffer);
   assert.deepEqual(two?.part, new Uint8Array(bench.bytes(2, 2)));
-  bench.up = false; // dropped, so nobody tells of it
+  bench.up = false; // The frame is dropped, so its callback is never called.
   readOne(4);
   bench.up = true;
   readOne(5);

@@ -1,4 +1,5 @@
-// A follower that is brought up by snapshots, each outrun by the log, until one is not.
+// Log retention during snapshot catch-up. If compaction makes a snapshot obsolete, the leader retains more log and
+// sends the next snapshot faster.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { cutTo } from '../../ts/host/log/keeping.js';
@@ -7,8 +8,9 @@ import { Patience } from '../../ts/host/snapshots/patience.js';
 const MiB = 2 ** 20;
 
 /**
- * Entries of 1 MiB; a store of 60 MiB; a follower that takes 48 MiB of log a second. Returns how many snapshots it needed, or none
- * after 50 of them.
+ * Simulates a catch-up with entries of 1 MiB, a snapshot of 60 MiB, and a follower that receives about 50 MiB of log
+ * per second. The rate arguments are in MiB per second. Returns the number of snapshots needed, or undefined if 50 were
+ * not enough.
  */
 function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogBytes: number): number | undefined {
   const patience = new Patience();
@@ -34,7 +36,7 @@ function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogByte
     patience.begin(2, index);
     for (let sent = 0; sent < 60 && index >= log.first - 1; sent += 0.1 * snapshotPerSecond * patience.rateTimes(2))
       pass(0.1);
-    if (index < log.first - 1) continue; // outrun
+    if (index < log.first - 1) continue; // The log was compacted past the snapshot.
     log.match = index;
     while (log.match >= log.first - 1) {
       if (patience.keepsLogFrom === Number.POSITIVE_INFINITY) return snapshots;
@@ -45,13 +47,13 @@ function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogByte
   return undefined;
 }
 
-test('a follower catches up however slow snapshots are allowed to be, and however short the log', () => {
-  assert.equal(bringUp(1, 32, 512 * MiB), 1, 'an easy one');
+test('a follower eventually catches up even with a low snapshot rate and a small log limit', () => {
+  assert.equal(bringUp(1, 32, 512 * MiB), 1, 'one snapshot is enough at a low write rate');
   const needed = bringUp(32, 1, 36 * MiB);
   assert.ok(needed !== undefined && needed > 1 && needed < 8, `${needed} snapshots`);
 });
 
-test('the log is kept for those who need it, no longer, and never without end', () => {
+test('extra retention is capped, and ends when the replica is no longer the leader', () => {
   const patience = new Patience();
   assert.deepEqual([patience.keepsLogFrom, patience.logTimes, patience.rateTimes(2)], [Number.POSITIVE_INFINITY, 2, 1]);
   for (let i = 0; i < 20; i++) patience.begin(2, 100 + i);
@@ -59,20 +61,20 @@ test('the log is kept for those who need it, no longer, and never without end', 
   const node = { role: 'follower', progress: () => [], startOfLast: () => 0 } as unknown as Parameters<
     Patience['look']
   >[0];
-  patience.look(node, 0); // another leads, and looks after it
+  patience.look(node, 0); // Another replica is now the leader.
   assert.equal(patience.keepsLogFrom, Number.POSITIVE_INFINITY);
 });
 
-test('a follower that refuses the same snapshot again and again is sent none faster', () => {
+test('resending the same snapshot does not raise the log limit or the rate limit', () => {
   const patience = new Patience();
   for (let i = 0; i < 2_000; i++) patience.begin(2, 100);
   assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [2, 1]);
 });
 
-test('while a snapshot is made, the log that will follow it is kept; and more of it when it came too late', () => {
+test('the log is retained while a snapshot is created, and its limit doubles for each obsolete snapshot', () => {
   const patience = new Patience();
   patience.wait(2, 0, 100);
-  patience.wait(2, 0, 150); // asked again, while it is made
+  patience.wait(2, 0, 150); // A repeated request while the snapshot is being created.
   assert.deepEqual([patience.keepsLogFrom, patience.logTimes], [100, 2]);
   for (const [latest, times] of [
     [120, 4],
@@ -86,18 +88,18 @@ test('while a snapshot is made, the log that will follow it is kept; and more of
   assert.equal(patience.keepsLogFrom, 450);
 });
 
-test('a snapshot that was waited for counts once', () => {
+test('waiting for a snapshot and then sending it counts as one attempt', () => {
   const patience = new Patience();
   patience.wait(2, 0, 100);
   patience.begin(2, 110);
   assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [2, 1]);
-  patience.wait(2, 110, 200); // the log was cut beyond it
+  patience.wait(2, 110, 200); // The log was compacted past the first snapshot.
   patience.begin(2, 210);
   assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [4, 2]);
 });
 
-test('a snapshot that is older than the members of now is no reason to hurry with the next one', () => {
+test('a snapshot that predates the current configuration does not raise the limits', () => {
   const patience = new Patience();
-  for (let i = 0; i < 100; i++) patience.wait(2, 90, 80); // asked at each turn, until there is another one
+  for (let i = 0; i < 100; i++) patience.wait(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
   assert.deepEqual([patience.keepsLogFrom, patience.logTimes, patience.rateTimes(2)], [91, 2, 1]);
 });

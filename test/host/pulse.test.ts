@@ -4,7 +4,7 @@ import { LogClock } from '../../ts/host/log/log-clock.js';
 import { Pulse } from '../../ts/host/pulse.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
-test('one tick per timer call; after a gap what has arrived comes first, and the tick says that it comes after a pause', () => {
+test('after a process pause, pending messages run first, and then a single tick that reports the pause', () => {
   const time = new VirtualTime();
   const clock = new ProcessClock(time);
   const seen: string[] = [];
@@ -25,7 +25,7 @@ test('one tick per timer call; after a gap what has arrived comes first, and the
   assert.equal(seen.length, 8);
 });
 
-test('log time goes on with the record before it, by what has passed here, at most a minute', () => {
+test('log time advances from the previous record by the locally elapsed time, up to one minute', () => {
   const time = new VirtualTime();
   const log = new LogClock(new ProcessClock(time));
   time.runTo(500);
@@ -34,7 +34,7 @@ test('log time goes on with the record before it, by what has passed here, at mo
   time.runTo(500.6);
   assert.equal(log.next(10_000), 10_000);
   time.runTo(501.2);
-  assert.equal(log.next(10_000), 10_001, 'parts of milliseconds add up');
+  assert.equal(log.next(10_000), 10_001, 'fractions of a millisecond accumulate');
   time.runTo(1_000_000);
   assert.equal(log.next(10_001), 70_001);
 });

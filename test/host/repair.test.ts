@@ -1,4 +1,4 @@
-// What a replica with a damaged log does until it is trusted again.
+// Log repair: the conditions under which a replica with a corrupt log may vote again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Repair } from '../../ts/host/members/repair.js';
@@ -45,12 +45,12 @@ function hello(replica: number, term: number, more: Partial<PeerHello> = {}): Pe
   };
 }
 
-/** Replica 1 of so many, of which none was ever changed. */
+/** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
 function founders(n: number): Witnesses {
   return new Witnesses(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
 }
 
-/** Replica 1 of three, whose log ends with entry 4 of term 2, committed up to here as far as it knows. */
+/** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
 function damaged(commit = 4): { node: RaftNode; repair: Repair } {
   const node = new RaftNode(
     {
@@ -80,14 +80,14 @@ function damaged(commit = 4): { node: RaftNode; repair: Repair } {
   return { node, repair: new Repair(DAMAGE, founders(3)) };
 }
 
-/** What the leader, replica 2, sends: entries 5 to `last` of `term`, and its commit index. */
+/** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
 function append(term: number, last: number, commit: number): Append {
   const entries = Array.from({ length: last - 4 }, (_, i) => ({ index: 5 + i, term, bytes: 10 }));
   const envelope = { from: 2, to: 1, term, session: 1, commit, truncatable: 0, round: 0 };
   return { type: 'append', ...envelope, index: 4, logTerm: 2, entries, last };
 }
 
-/** Steps it, and has the disk take what is asked for. */
+/** Delivers a message and completes the resulting writes. */
 function hear(node: RaftNode, repair: Repair, m: Message): void {
   repair.onMessage(m);
   node.step(m);
@@ -107,13 +107,13 @@ function vote(node: RaftNode, from: number, term: number): boolean {
   return [...sendNow, ...sendWhenDurable].some((m) => m.type === 'voteReply' && m.granted);
 }
 
-test('a replica without damage has nothing to ask', () => {
+test('a replica without corruption needs no repair', () => {
   const { node } = damaged();
   const repair = new Repair(undefined, founders(3));
   assert.deepEqual([repair.phase, repair.problem, repair.advance(node, true)], ['whole', '', false]);
 });
 
-test('it asks as many others as meet every majority that it was part of, and enters the highest term', () => {
+test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
   const { node, repair } = damaged();
   repair.onHello(hello(2, 5));
   repair.onHello(hello(2, 6));
@@ -122,7 +122,7 @@ test('it asks as many others as meet every majority that it was part of, and ent
   assert.equal(
     repair.advance(node, true),
     false,
-    'one that answers twice is one; the others may have forgotten themselves',
+    'a peer counts only once, and not at all if it is uninitialized or under repair',
   );
   assertGolden('waiting for replica 3', repair.problem);
   repair.onHello(hello(3, 4));
@@ -130,7 +130,7 @@ test('it asks as many others as meet every majority that it was part of, and ent
   assert.deepEqual([repair.phase, node.term], ['filling', 6]);
 });
 
-test('a term that only the damaged log shows counts, too', () => {
+test("a term found in the corrupt part of the log is used if it is higher than the peers' terms", () => {
   const { node, repair } = damaged();
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
@@ -138,41 +138,42 @@ test('a term that only the damaged log shows counts, too', () => {
   assert.equal(node.term, DAMAGE.maybeTerm);
 });
 
-test('it is whole when it holds all that a leader has told it is committed, in that term; then it writes that down', () => {
+test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
   const { node, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(node, true);
   settle(node);
 
   hear(node, repair, append(6, 7, 4));
-  assert.equal(repair.advance(node, true), false, 'nothing of term 6 is committed: there may be more');
-  assert.equal(vote(node, 3, 6), false, 'nobody gets a vote meanwhile');
+  assert.equal(repair.advance(node, true), false, 'no entry of term 6 is committed, so the commit index may be stale');
+  assert.equal(vote(node, 3, 6), false, 'no vote is granted during the repair');
 
   hear(node, repair, append(6, 7, 9));
   assert.equal(node.commit, 7);
-  assert.equal(repair.advance(node, true), false, 'entries 8 and 9 are committed, and not here');
+  assert.equal(repair.advance(node, true), false, 'the committed entries 8 and 9 are still missing');
 
   hear(node, repair, append(6, 9, 9));
   repair.onMembers(4);
-  assert.equal(repair.advance(node, true), false, 'who belongs to the group may have changed in what was lost');
+  assert.equal(repair.advance(node, true), false, 'the lost entries may have changed the configuration');
   repair.onMembers(9);
   assert.equal(repair.advance(node, true), true);
   assert.equal(repair.phase, 'noting');
-  assert.equal(repair.advance(node, false), false, 'the vote of this term is not on its disk');
+  assert.equal(repair.advance(node, false), false, 'the vote for this term is not durable yet');
   settle(node);
-  assert.equal(vote(node, 3, 6), false, 'of this term, the vote is the leader’s');
+  assert.equal(vote(node, 3, 6), false, 'the vote for this term is reserved for the leader');
   assert.equal(repair.advance(node, true), true);
   assert.deepEqual([repair.phase, repair.problem], ['whole', '']);
   for (let i = 0; i < 20; i++) node.tick();
-  assert.equal(vote(node, 3, 99), true, 'in another one it votes as anybody');
+  assert.equal(vote(node, 3, 99), true, 'the replica votes normally in a later term');
 });
 
-test('a record that names the members will do, wherever the log ended that it replaces', () => {
+test('a configuration entry from the leader completes the catch-up, even at an index below the old end of the log', () => {
   const { node, repair } = damaged(1);
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(node, true);
   settle(node);
-  const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 })); // instead of 2 to 4, which nobody confirmed
+  // These replace the uncommitted entries 2 to 4.
+  const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 }));
   hear(node, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
   assert.deepEqual([node.lastIndex, node.commit], [3, 3]);
   repair.onMembers(3);
@@ -180,18 +181,19 @@ test('a record that names the members will do, wherever the log ended that it re
   assert.equal(repair.phase, 'noting');
 });
 
-test('what its own disk says is committed proves nothing', () => {
+test("the commit index on the replica's own disk does not complete the repair", () => {
   const { node, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
   repair.advance(node, true);
   settle(node);
-  // The term and the commit index of its disk are those of the leader, who has committed more with its help.
+  // The heartbeat matches the replica's own commit index, but more entries may have been committed with its lost
+  // acknowledgements.
   const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, truncatable: 0, round: 0 } as const;
   node.step({ type: 'heartbeat', ...heartbeat });
   assert.deepEqual([node.leader, node.commit, repair.advance(node, true)], [2, 4, false]);
 });
 
-test('what an older leader has told does not count in a later term', () => {
+test("a commit index from an earlier term's leader does not complete the repair", () => {
   const { node, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(node, true);
@@ -201,7 +203,7 @@ test('what an older leader has told does not count in a later term', () => {
   assert.equal(repair.advance(node, true), false);
 });
 
-test('when it is not known what was lost, all others are asked', () => {
+test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
   const asked = (known: boolean): number => {
     const repair = new Repair({ ...DAMAGE, known }, founders(5));
     for (let peer = 2; ; peer++) {
@@ -212,17 +214,17 @@ test('when it is not known what was lost, all others are asked', () => {
   assert.deepEqual([asked(true), asked(false)], [3, 4]);
 });
 
-test('once members have changed, everybody is asked who belongs to the group now, and nobody who is gone', () => {
+test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
   const witnesses = founders(3);
   const repair = new Repair({ ...DAMAGE, known: true }, witnesses);
   const { node } = damaged();
-  // Replica 3 was replaced by 4, which is away; 5 has joined, and 2 has not heard that it was committed.
+  // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
   assert.equal(repair.advance(node, true), false);
   assertGolden('waiting for replicas 4 and 5', repair.problem);
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
   assert.equal(repair.advance(node, true), false);
-  repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // it was removed meanwhile
+  repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
   assert.equal(repair.advance(node, true), true);
   assert.equal(node.term, 9);
 });

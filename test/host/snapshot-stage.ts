@@ -1,4 +1,5 @@
-// A leader's sender and its followers' receivers, on links and disks that a test holds in its hands.
+// A harness for snapshot transfers: a leader's sender and its followers' receivers, with a network and disks that the
+// test controls.
 import { SILENT } from '../../ts/base/logger.js';
 import { REPLICA_LIMITS, type ReplicaLimits } from '../../ts/host/options.js';
 import { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
@@ -18,16 +19,16 @@ export interface Sent {
   readonly tail: Uint8Array;
 }
 
-/** Replica 1 leads term 5; the others follow. */
+/** Replica 1 is the leader in term 5, and the others are followers. */
 export class Stage {
   readonly time = new VirtualTime();
   readonly clock = new ProcessClock(this.time);
   readonly wire: Sent[] = [];
-  readonly log: Sent[] = []; // all that was ever sent
+  readonly log: Sent[] = []; // Every frame sent so far, including delivered ones.
   readonly offered: number[] = [];
   readonly failed: number[] = [];
   readonly down = new Set<number>();
-  readonly full = new Set<number>(); // their queue takes nothing
+  readonly full = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
   readonly disks = new Map<number, MemorySnapshots>();
   readonly limits: ReplicaLimits;
@@ -103,7 +104,9 @@ export class Stage {
     this.sender.need(id);
   }
 
-  /** Disks and links work, until nothing moves; at most `frames` frames arrive. */
+  /**
+   * Completes disk operations and delivers frames until none is pending, or until `frames` frames have been delivered.
+   */
   run(frames = 1_000): void {
     let left = frames;
     for (let busy = true; busy && left > 0; ) {
@@ -125,7 +128,7 @@ export class Stage {
     else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
   }
 
-  /** Chunks sent to `id`, by number, since `from`. */
+  /** Returns the numbers of the chunks sent to `id`, starting at position `from` of `allSent`. */
   chunks(id: number, from = 0): number[] {
     return this.log
       .slice(from)

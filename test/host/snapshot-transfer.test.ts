@@ -1,4 +1,4 @@
-// A snapshot on its way from a leader's host to followers' hosts, over links that the test holds in its hands.
+// Snapshot transfers from a leader's node to its followers' nodes, over a network that the test controls.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -9,8 +9,8 @@ import { Stage } from './snapshot-stage.js';
 
 const KiB = 1024;
 
-describe('a snapshot on its way', () => {
-  test('comes over in order, each chunk once; the core hears of it when the follower has all', () => {
+describe('snapshot transfer', () => {
+  test('without faults, each chunk is sent once and in order, and the Raft core is notified after the last one', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 7, 100));
     stage.need(2);
     stage.run(6);
@@ -19,16 +19,16 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.chunks(2), [0, 1, 2, 3, 4, 5, 6]);
     assert.deepEqual(stage.offered, [2]);
     assert.deepEqual(stage.disks.get(2)?.disk.complete?.chunks, stage.files.disk.complete?.chunks);
-    assert.deepEqual(stage.files.held.length, 1, 'kept while the follower may ask again');
+    assert.deepEqual(stage.files.held.length, 1, 'the snapshot stays pinned while the follower still needs it');
     stage.needy.delete(2);
     stage.run();
     assert.deepEqual([stage.files.held, stage.traffic.streams], [[], 0]);
   });
 
-  test('no more than two chunks are on their way, and none while others wait for the peer', () => {
+  test("at most two chunks are in flight, and none is sent while the peer's send queue is long", () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 9, 100));
     stage.need(2);
-    stage.run(2); // offer and want
+    stage.run(2); // Delivers the offer and its response.
     for (let i = 0; i < 5; i++) {
       stage.sender.advance();
       stage.files.run();
@@ -36,13 +36,13 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.chunks(2), [0, 1]);
     stage.queued = 300 * KiB;
     stage.run();
-    assert.deepEqual(stage.chunks(2), [0, 1], 'taken meanwhile, and the queue is long');
+    assert.deepEqual(stage.chunks(2), [0, 1], 'no further chunk is sent while the queue is long');
     stage.queued = 0;
     stage.run();
     assert.deepEqual(stage.offered, [2]);
   });
 
-  test('over any second no more leaves than the rate, whatever the number of streams', () => {
+  test('concurrent transfers together stay within the rate limit', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 200, 10_000), { snapshotBytesPerSecondMax: 100_000 }, [2, 3]);
     stage.need(2);
     stage.need(3);
@@ -51,13 +51,13 @@ describe('a snapshot on its way', () => {
       stage.run();
       assert.ok(
         stage.traffic.sentBytes <= 100 * ms + 100_000 * 0.1 + 2 * 10_000,
-        `${stage.traffic.sentBytes} after ${ms} ms`,
+        `${stage.traffic.sentBytes} bytes sent after ${ms} ms`,
       );
     }
-    assert.ok(stage.traffic.sentBytes >= 950_000, `${stage.traffic.sentBytes}: the rate is used`);
+    assert.ok(stage.traffic.sentBytes >= 950_000, `only ${stage.traffic.sentBytes} bytes were sent, well below the rate limit`);
   });
 
-  test('as many streams as are allowed; the next one begins when one has ended', () => {
+  test('a transfer beyond the stream limit starts when another one finishes', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 3, 100), { snapshotStreamsMax: 2 }, [2, 3, 4]);
     for (const id of [2, 3, 4]) stage.need(id);
     stage.sender.advance();
@@ -66,7 +66,7 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.offered.sort(), [2, 3, 4]);
   });
 
-  test('goes on at the chunk where the connection broke', () => {
+  test('after a disconnect, the transfer resumes at the first missing chunk', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 8, 100));
     stage.need(2);
     stage.run(9);
@@ -87,7 +87,7 @@ describe('a snapshot on its way', () => {
   });
 
   for (const who of ['sender', 'receiver'] as const) {
-    test(`goes on there after a restart of the ${who}, too`, () => {
+    test(`after a restart of the ${who}, the transfer resumes at the first missing chunk`, () => {
       const stage = new Stage(diskWithSnapshot(40, 4, 8, 100));
       stage.need(2);
       stage.run(9);
@@ -108,7 +108,7 @@ describe('a snapshot on its way', () => {
     });
   }
 
-  test('what was dropped on the way is noticed after a while, and sent again', () => {
+  test('dropped frames are resent after a timeout', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.need(2);
     stage.run(4);
@@ -122,7 +122,7 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.offered, [2]);
   });
 
-  test('a follower that says nothing is given up, and may be named again', () => {
+  test('if the follower never responds, the transfer fails and releases its stream and snapshot', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100), {}, []);
     stage.need(2);
     for (let ms = 0; ms < 60_000; ms += 1_000) {
@@ -132,7 +132,7 @@ describe('a snapshot on its way', () => {
     assert.deepEqual([stage.failed, stage.traffic.streams, stage.files.held], [[2], 0, []]);
   });
 
-  test('a refusal is told to the core; the next attempt waits a moment', () => {
+  test('a rejected offer is reported to the Raft core, and the retry is delayed', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.commit = 40;
     stage.need(2);
@@ -148,7 +148,7 @@ describe('a snapshot on its way', () => {
     assert.deepEqual(stage.offered, [2]);
   });
 
-  test('a snapshot that the log has been cut beyond is not offered; another one is asked for', () => {
+  test('if the log was compacted past the latest snapshot, the sender requests a new one instead of offering it', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.firstIndex = 42;
     stage.need(2);
@@ -159,11 +159,11 @@ describe('a snapshot on its way', () => {
     assert.deepEqual([stage.offered, stage.sender.keepsLogFrom], [[2], 44]);
   });
 
-  test('a chunk that cannot be read, or that is damaged on arrival, ends the transfer and nothing else', () => {
+  test('an unreadable or corrupt chunk fails the transfer, and a later attempt succeeds', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.need(2);
     stage.run(4);
-    stage.files.failure = new EraftError('ERAFT_DATA_DAMAGED', 'a bit');
+    stage.files.failure = new EraftError('ERAFT_DATA_DAMAGED', 'injected bit flip');
     stage.run();
     assert.deepEqual(stage.failed, [2]);
     stage.time.runTo(2_000);
@@ -179,7 +179,7 @@ describe('a snapshot on its way', () => {
   });
 });
 
-describe('who receives', () => {
+describe('snapshot receiver', () => {
   const message = {
     type: 'snapshot',
     from: 1,
@@ -191,7 +191,7 @@ describe('who receives', () => {
     round: 0,
   } as const;
 
-  test('lets its core hear of a snapshot only when all of it is there', () => {
+  test('a snapshot message is passed to the Raft core only once the snapshot is complete', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     const receiver = stage.receivers.get(2) as SnapshotReceiver;
     const about = { ...message, index: 40, logTerm: 4 };
@@ -202,18 +202,18 @@ describe('who receives', () => {
     stage.sender.onDisconnected(2);
     stage.run();
     assert.equal(receiver.mayStep(about), true);
-    assert.equal(receiver.mayStep({ ...about, logTerm: 3 }), false, 'another one');
+    assert.equal(receiver.mayStep({ ...about, logTerm: 3 }), false, 'a message about a different snapshot is not passed on');
     assert.equal(
       stage.startReceiver(2, stage.disks.get(2)?.disk as SnapshotDisk).mayStep(about),
       true,
-      'after a restart',
+      'the snapshot is still complete after a restart',
     );
-    assert.equal(receiver.mayStep({ ...about, term: 4 }), true, 'stale: the core says so to the sender');
+    assert.equal(receiver.mayStep({ ...about, term: 4 }), true, 'a message with a stale term is passed on, so that the Raft core rejects it');
     stage.commit = 40;
-    assert.equal(stage.startReceiver(2, emptyDisk()).mayStep(about), true, 'of no use: the core acknowledges it');
+    assert.equal(stage.startReceiver(2, emptyDisk()).mayStep(about), true, 'a redundant snapshot is passed on, so that the Raft core acknowledges it');
   });
 
-  test('tells the sender when the core was offered what it has lost', () => {
+  test('a snapshot message for a snapshot that the receiver has lost fails the transfer on the sender', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.need(2);
     stage.run();
@@ -222,7 +222,7 @@ describe('who receives', () => {
     assert.deepEqual(stage.failed, [2]);
   });
 
-  test('keeps what is complete until it is installed, though another one is made here', () => {
+  test('a received snapshot stays pinned until it is installed, even if a local snapshot is created', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.need(2);
     stage.run();
@@ -235,7 +235,7 @@ describe('who receives', () => {
     assert.deepEqual(files.held, []);
   });
 
-  test('takes nothing from anybody but the leader of its term', () => {
+  test("offers and chunks are rejected unless they belong to a transfer of the current term's leader", () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100), {}, [2, 3]);
     const receiver = stage.receivers.get(2) as SnapshotReceiver;
     const offer = { transfer: 1, group: 1, term: 5, index: 40, logTerm: 4, id: 'ab'.repeat(16), chunks: 6, bytes: 600 };
@@ -246,12 +246,12 @@ describe('who receives', () => {
     stage.wire.length = 0;
     stage.need(2);
     stage.run(3);
-    receiver.onChunk(3, { group: 1, transfer: 1, number: 1 }, new Uint8Array(100).fill(2)); // not from who sends
-    receiver.onChunk(1, { group: 1, transfer: 99, number: 1 }, new Uint8Array(100).fill(2)); // of another transfer
+    receiver.onChunk(3, { group: 1, transfer: 1, number: 1 }, new Uint8Array(100).fill(2)); // Wrong sender.
+    receiver.onChunk(1, { group: 1, transfer: 99, number: 1 }, new Uint8Array(100).fill(2)); // Wrong transfer id.
     assert.equal(stage.traffic.receivedBytes, 100);
   });
 
-  test('another leader’s snapshot takes the place of what was coming', () => {
+  test('an offer of a different snapshot replaces a partially received one', () => {
     const stage = new Stage(diskWithSnapshot(40, 4, 6, 100));
     stage.need(2);
     stage.run(5);

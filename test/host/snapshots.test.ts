@@ -1,4 +1,4 @@
-// What a host does about snapshots, beside sending and receiving them.
+// SnapshotManager: creating and installing snapshots. Transfers are tested in snapshot-transfer.test.ts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -51,14 +51,14 @@ class Fixture {
       limits: REPLICA_LIMITS,
       traffic: new SnapshotTraffic(1_000, this.clock.now()),
       sent: () => undefined,
-      fail: (error) => this.told.push(`ended ${error.code}`),
+      fail: (error) => this.told.push(`fatal ${error.code}`),
       confIndex: () => 0,
       noting: (conf) => conf,
       onInstalled: (info) => this.told.push(`installed ${info.index}`),
     });
   }
 
-  /** An entry is committed that somebody waits to see applied. */
+  /** Commits the entries up to `to` and requests that they are applied immediately. */
   apply(to: number): void {
     this.applier.allow(to, 100);
     this.applier.demand();
@@ -72,7 +72,7 @@ class Fixture {
   }
 }
 
-test('an installation waits for what is being applied, and nothing more is applied behind it', () => {
+test('an install waits for the apply batch in progress, and blocks later batches', () => {
   const f = new Fixture(diskWithSnapshot(40, 4, 3, 10));
   f.apply(12);
   f.snapshots.install({ index: 40, term: 4 });
@@ -84,14 +84,14 @@ test('an installation waits for what is being applied, and nothing more is appli
   f.turn();
   f.turn();
   assert.deepEqual([f.runs, f.files.installed, f.told], [[12], [{ index: 40, term: 4 }], ['installed 40']]);
-  f.applied = 40; // of the new state: nothing that this applier had run
+  f.applied = 40; // This index comes from the snapshot, not from an apply batch.
   assert.equal(f.applier.progress(f.applied), false);
   f.applier.restart(40);
   f.apply(41);
   assert.deepEqual([f.applier.applied, f.runs], [40, [12, 41]]);
 });
 
-test('one that is gone or damaged leaves everything as it was; a storage that has failed ends the replica', () => {
+test('a missing or corrupt snapshot fails only the install, but a failed storage engine fails the replica', () => {
   const gone = new Fixture(emptyDisk());
   gone.snapshots.install({ index: 40, term: 4 });
   gone.turn();
@@ -101,18 +101,18 @@ test('one that is gone or damaged leaves everything as it was; a storage that ha
     ['ERAFT_DATA_DAMAGED', 'failed 40'],
     ['ERAFT_DISK_FULL', 'failed 40'],
     ['ERAFT_IO', 'failed 40'],
-    ['ERAFT_FAILED', 'ended ERAFT_FAILED'],
+    ['ERAFT_FAILED', 'fatal ERAFT_FAILED'],
   ] as const) {
     const f = new Fixture(diskWithSnapshot(40, 4, 3, 10));
     f.snapshots.install({ index: 40, term: 4 });
     f.turn();
-    f.files.failure = new EraftError(code, 'as it is');
+    f.files.failure = new EraftError(code, 'injected failure');
     f.turn();
     assert.deepEqual(f.told, [told]);
   }
 });
 
-test('one is made at a time: whoever asks meanwhile gets the same if it holds all that was applied; the log behind it stays until it is there', () => {
+test('concurrent requests share a snapshot if it covers their applied index, and the log is retained until it exists', () => {
   const f = new Fixture(emptyDisk());
   f.files.next = diskWithSnapshot(10, 4, 3, 10).complete;
   const made: (number | undefined)[] = [];
@@ -121,7 +121,7 @@ test('one is made at a time: whoever asks meanwhile gets the same if it holds al
   f.turn();
   assert.deepEqual([made, f.snapshots.keepsLogFrom], [[10, 10], Number.POSITIVE_INFINITY]);
   f.apply(12);
-  f.snapshots.make((_, info) => made.push(info?.index)); // 12 is not applied yet
+  f.snapshots.make((_, info) => made.push(info?.index)); // Entry 12 is not applied yet.
   f.applied = 12;
   f.applier.progress(f.applied);
   for (let i = 0; i < 2; i++) f.snapshots.make((_, info) => made.push(info?.index));
@@ -132,11 +132,11 @@ test('one is made at a time: whoever asks meanwhile gets the same if it holds al
   assert.deepEqual([made, f.files.makes], [[10, 10, 10, 12, 12], 3]);
 });
 
-test('a snapshot that was being made when the replica stopped is offered to nobody', () => {
+test('a snapshot whose creation finishes after the replica has stopped is not offered', () => {
   for (const stopped of [false, true]) {
     const f = new Fixture(emptyDisk());
     f.snapshots.sender.need(2);
-    f.turn(); // there is none: one is made
+    f.turn(); // No snapshot exists, so one is created.
     assert.deepEqual([f.files.makes, f.told], [1, []]);
     f.files.next = diskWithSnapshot(40, 4, 3, 10).complete;
     if (stopped) f.snapshots.stop();

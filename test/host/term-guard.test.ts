@@ -3,16 +3,16 @@ import { test } from 'node:test';
 import { TermGuard } from '../../ts/host/peers/term-guard.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
-test('a replica that was away for weeks hears of any number of elections; nobody takes the last term', () => {
+test('a term jump explained by weeks of elections is accepted, but one that could exhaust the term range is rejected', () => {
   const time = new VirtualTime();
   let own = 7;
   const guard = new TermGuard(new ProcessClock(time), () => own);
   assert.ok(guard.admits(3));
-  const weeks = 6 * 7 * 24 * 3_600 * 1_000; // an election every millisecond
+  const weeks = 6 * 7 * 24 * 3_600 * 1_000; // One election per millisecond.
   assert.ok(guard.admits(own + weeks));
   assert.ok(!guard.admits(Number.MAX_SAFE_INTEGER));
   assert.ok(!guard.admits(own + 2 ** 33));
-  // Whoever uses up the allowance waits for as many milliseconds as it takes terms.
+  // Once the allowance is used up, it refills by one term per millisecond.
   own += 2 ** 32;
   assert.ok(!guard.admits(own + 1));
   time.runTo(time.now() + 1_000);

@@ -1,4 +1,4 @@
-// The parts of a turn, each by itself.
+// Unit tests of the components that a turn uses: proposal batching, staging, the applier, request tags and deadlines.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -17,7 +17,7 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('batches of a turn are joined behind room for one header, padded, up to the largest entry', () => {
+test('the batches of one turn are padded and joined into one record, up to the entry size limit', () => {
   const proposals = new Proposals<string>(new Buffers());
   proposals.add(Buffer.from('..abc..'), 2, 5, 1, 'a');
   proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
@@ -37,7 +37,7 @@ test('batches of a turn are joined behind room for one header, padded, up to the
   for (const r of records) assert.ok(r.end - r.start <= LIMITS.entryBytesMax);
 });
 
-test('what is gathered while a turn is under way belongs to the next, and is not written over', () => {
+test('a batch added during a turn goes into the next record and does not overwrite the current one', () => {
   const proposals = new Proposals<number>(new Buffers());
   proposals.add(Buffer.from('first'), 0, 5, 1, 1);
   const [first] = proposals.drain();
@@ -49,7 +49,7 @@ test('what is gathered while a turn is under way belongs to the next, and is not
   assert.equal(Buffer.from(second?.slab.bytes.subarray(64, 70) ?? []).toString(), 'second');
 });
 
-test('an entry finds its own bytes, whatever else came for its index in the turn', () => {
+test('staged records with the same index are distinguished by their term', () => {
   const stage = new Stage();
   const slab = new Slab(new Buffers());
   const add = (index: number, term: number, start: number): void =>
@@ -64,14 +64,14 @@ test('an entry finds its own bytes, whatever else came for its index in the turn
       from: 2,
     });
   add(10, 5, 0);
-  add(10, 3, 8); // another leader's, of an older term: not newer for having come later
+  add(10, 3, 8); // Arrives later, but from the leader of an older term.
   add(11, 5, 16);
   assert.equal(stage.find({ index: 10, term: 5, bytes: 8 })?.start, 0);
   assert.equal(stage.find({ index: 10, term: 3, bytes: 8 })?.start, 8);
   assert.equal(stage.find({ index: 10, term: 4, bytes: 8 }), undefined);
 });
 
-test('a follower applies late and in bulk: by bytes, by time, or when somebody waits; never beyond what is allowed', () => {
+test('a follower defers apply until a size limit, a timeout or a waiting request, and never passes the allowed index', () => {
   const time = new VirtualTime();
   const runs: [number, boolean][] = [];
   const evaluated: number[] = [];
@@ -100,22 +100,22 @@ test('a follower applies late and in bulk: by bytes, by time, or when somebody w
   assert.deepEqual([woken, applier.run(nobody), runs], [1, true, [[3, false]]]);
 
   applier.allow(5, 100);
-  assert.ok(applier.run(nobody), 'by bytes');
+  assert.ok(applier.run(nobody), 'the size limit triggers an apply');
   applier.allow(6, 1);
   applier.demand();
-  assert.ok(applier.run(nobody), 'a read');
+  assert.ok(applier.run(nobody), 'a read triggers an apply');
   applier.allow(7, 1);
   applier.demand();
   assert.ok(
     applier.run((from, to) => from === 6 && to === 7),
-    'a writer, and a read',
+    'a waiting write and a read trigger an apply',
   );
   assert.deepEqual(runs.slice(1), [[5, false], [6, false], [7, true]]); // biome-ignore format: one line
   assert.deepEqual(evaluated, []);
   assert.equal(
     applier.run(() => true),
     false,
-    'nothing more is allowed',
+    'nothing is applied beyond the allowed index',
   );
 
   inline = false;
@@ -127,9 +127,9 @@ test('a follower applies late and in bulk: by bytes, by time, or when somebody w
       false,
     );
   }
-  assert.equal(runs.at(-1)?.[0], 9, 'two runs at the thread, the rest waits for one of them');
-  assert.deepEqual(evaluated, [10], 'results do not wait for a run');
-  assert.equal(applier.applied, 7, 'handed over is not applied');
+  assert.equal(runs.at(-1)?.[0], 9, 'at most two apply batches are in flight');
+  assert.deepEqual(evaluated, [10], 'execution does not wait for an apply batch');
+  assert.equal(applier.applied, 7, 'a submitted batch does not count as applied');
   done = 9;
   assert.ok(applier.progress(1));
   assert.equal(applier.applied, 9);
@@ -137,7 +137,7 @@ test('a follower applies late and in bulk: by bytes, by time, or when somebody w
   assert.equal(runs.at(-1)?.[0], 10);
 });
 
-test('a leader has results made at once, each once, and what they come from written late and in bulk', () => {
+test('a leader executes each committed entry once and immediately, and applies entries later in batches', () => {
   const time = new VirtualTime();
   const calls: [string, number, boolean?][] = [];
   const machine = {
@@ -152,22 +152,22 @@ test('a leader has results made at once, each once, and what they come from writ
   for (const to of [1, 2]) {
     applier.allow(to, 10);
     assert.equal(applier.run(waitsFor(to)), false);
-    assert.equal(applier.run(waitsFor(to)), false, 'nobody waits any more');
-    assert.equal(applier.applied, 0, 'evaluated is not applied');
+    assert.equal(applier.run(waitsFor(to)), false, 'the entry is not executed twice');
+    assert.equal(applier.applied, 0, 'an executed entry does not count as applied');
     time.runTo(20 * to);
   }
   assert.deepEqual(calls, [['evaluate', 1], ['evaluate', 2]]); // biome-ignore format: one line
   time.runTo(51);
   assert.equal(woken, 1);
   applier.allow(3, 10);
-  assert.ok(applier.run(waitsFor(3)), 'by time');
+  assert.ok(applier.run(waitsFor(3)), 'the timeout triggers an apply');
   applier.allow(4, 100);
-  assert.ok(applier.run(waitsFor(0)), 'by bytes');
+  assert.ok(applier.run(waitsFor(0)), 'the size limit triggers an apply');
   assert.deepEqual(calls.slice(2), [['apply', 3, true], ['apply', 4, false]]); // biome-ignore format: one line
   assert.equal(applier.applied, 4);
 });
 
-test('tags: none is given twice while it is under way, and none is left without an answer', () => {
+test('pending requests have distinct tags, and each callback runs once, even if the request is abandoned', () => {
   const tags = new Tags();
   const seen: number[] = [];
   const first = tags.take(() => seen.push(1));
@@ -179,7 +179,7 @@ test('tags: none is given twice while it is under way, and none is left without 
   assert.deepEqual([seen, tags.count], [[1, 12], 0]);
 });
 
-test('deadlines: each is told once, not before its time, at most a tick after it', () => {
+test('each deadline fires once, not early and at most about one tick late', () => {
   const late: number[] = [];
   const deadlines = new Deadlines(1_000);
   const from = { alive: true, reply: () => undefined };
@@ -195,7 +195,7 @@ test('deadlines: each is told once, not before its time, at most a tick after it
   assert.deepEqual(late, times);
 });
 
-test('options that contradict each other are refused, not repaired', () => {
+test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
   const bad = [
     () => checkHostOptions({ ...REPLICA_LIMITS, inflightMessagesMax: 0 }, HOST_TIMES),
     () => checkHostOptions({ ...REPLICA_LIMITS, maxLogBytes: -2 }, HOST_TIMES),
@@ -210,7 +210,7 @@ test('options that contradict each other are refused, not repaired', () => {
   checkHostOptions(REPLICA_LIMITS, HOST_TIMES);
 });
 
-test('a leader whose results come late proposes no more, until some have come', () => {
+test('the applier reports backpressure while more than four executions are pending', () => {
   let evaluated = 0;
   const machine = { evaluate: () => false, evaluated: () => evaluated } as unknown as StateMachine;
   const applier = new Applier(

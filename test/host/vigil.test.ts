@@ -1,4 +1,4 @@
-// When the event loop polls, and when it sleeps. Time passes only where a test says so.
+// Busy polling: when the event loop spins and when it sleeps. The clock is simulated.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Vigil } from '../../ts/host/vigil.js';
@@ -7,7 +7,7 @@ const ROUND_MS = 0.01;
 
 class Loop {
   now = 0;
-  /** What giving way takes. */
+  /** The time that passes each time the poller yields the CPU. */
   awayMs = 0;
   #immediates: (() => void)[] = [];
   readonly vigil = new Vigil({
@@ -18,7 +18,7 @@ class Loop {
     },
   });
 
-  /** The next turn is asked for after so long. @returns how long the loop has stayed awake */
+  /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
   wait(awaited: 'request' | 'answer', ms: number, isTick = false): number {
     const since = this.now;
     this.vigil.begin(awaited);
@@ -30,7 +30,7 @@ class Loop {
     const awake = this.now - since;
     this.now = Math.max(this.now, since + ms);
     this.vigil.end(isTick);
-    this.#immediates.shift()?.(); // before the turn
+    this.#immediates.shift()?.(); // Runs the poll callback that is still queued before the turn.
     return awake;
   }
 
@@ -41,16 +41,16 @@ class Loop {
 
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
 
-test('it polls while turns follow each other closely, and gives up after a few waits in vain', () => {
+test('the loop polls while waits are short, and stops after a few long waits', () => {
   const loop = new Loop();
-  assert.equal(loop.wait('request', 0.5), 0, 'not before it has seen some');
+  assert.equal(loop.wait('request', 0.5), 0, 'the first wait does not poll');
   assert.ok(Number(loop.waitOften('request', 0.5).at(-1)) >= 0.5);
   const inVain = loop.waitOften('request', 100);
   assert.ok(sum(inVain) < 2.1, `${sum(inVain)} ms`);
   assert.ok(loop.vigil.polledMs > 20 && loop.vigil.polledMs < 25, `${loop.vigil.polledMs} ms`);
 });
 
-test('with rare requests it polls for the answers of a fast disk alone, and never for those of a slow one', () => {
+test('when requests are rare, the loop polls only for disk responses, and only if the disk is fast', () => {
   for (const diskMs of [0.2, 5]) {
     const loop = new Loop();
     const pairs = Array.from({ length: 50 }, () => [loop.wait('answer', diskMs), loop.wait('request', 20)] as const);
@@ -59,20 +59,20 @@ test('with rare requests it polls for the answers of a fast disk alone, and neve
   }
 });
 
-test('ticks do not keep it awake, however close they are', () => {
+test('frequent ticks do not keep the loop polling', () => {
   const loop = new Loop();
   loop.waitOften('request', 0.5);
   assert.equal(sum(loop.waitOften('request', 0.5, true).slice(3)), 0);
 });
 
-test('it sleeps when others want the processor', () => {
+test('the loop stops polling when other threads compete for the CPU', () => {
   const loop = new Loop();
   loop.waitOften('request', 0.9);
   loop.awayMs = 0.1;
   assert.ok(loop.wait('request', 0.9) < 0.4);
 });
 
-test('beside a thread that computes it seldom loses a time slice, counts none as polled, and polls again when that has gone', () => {
+test('next to a CPU-bound thread, polling backs off and excludes lost time slices, and it resumes when the CPU is free', () => {
   const loop = new Loop();
   loop.awayMs = 3;
   const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('answer', 0.2));

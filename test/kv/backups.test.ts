@@ -1,4 +1,5 @@
-// Backups and requested snapshots over whole replicas, in virtual time: what they hold, and whoever is asked.
+// Backups and on-demand snapshots on a simulated cluster: their content, request forwarding, and the limit on
+// concurrent backups.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -22,7 +23,7 @@ async function revisionOf(bytes: Uint8Array): Promise<number> {
   }
 }
 
-test('a follower makes a backup of everything that was answered before, and passes requests on', async () => {
+test('a backup from a follower includes every acknowledged write, and other nodes forward requests for its parts', async () => {
   await using sim = await Simulation.start({ seed: 301 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -31,11 +32,11 @@ test('a follower makes a backup of everything that was answered before, and pass
     const written = asker.ask(leader, putFrame([{ key: `k${i}`, value: `${i}` }]));
     assert.ok(written.kind === 'written');
     const { revision } = written;
-    assert.ok(sim.node(follower).service.status().revision < revision, 'it has not applied the write yet');
+    assert.ok(sim.node(follower).service.status().revision < revision, 'the follower must not have applied the write yet');
     const first = await part(sim, follower, { backup: 7 + i, part: 0 });
     assert.ok(first instanceof Buffer, String(first));
     assert.equal(await revisionOf(first), revision);
-    // The answer was lost with a connection, and the next one leads elsewhere.
+    // Simulates a client that lost the response with its connection, and retries through another node.
     assert.deepEqual(await part(sim, other, { backup: 7 + i, part: 0, replica: follower }), first);
     assert.deepEqual(await part(sim, leader, { backup: 7 + i, part: 1, replica: follower }), Buffer.alloc(0));
     assert.deepEqual(await part(sim, leader, { backup: 7 + i, part: NO_PART, replica: follower }), Buffer.alloc(0));
@@ -43,7 +44,7 @@ test('a follower makes a backup of everything that was answered before, and pass
   }
 });
 
-test('a backup that has been read to its end takes no place of others', async () => {
+test('a fully read backup does not count toward the limit on concurrent backups', async () => {
   await using sim = await Simulation.start({ seed: 303 });
   const leader = sim.untilLeader();
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
@@ -56,7 +57,7 @@ test('a backup that has been read to its end takes no place of others', async ()
   }
 });
 
-test('places of readers that went away are given to others', async () => {
+test('when a reader disconnects, its backup slot is available to a new backup', async () => {
   await using sim = await Simulation.start({ seed: 304 });
   const leader = sim.untilLeader();
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
@@ -68,10 +69,10 @@ test('places of readers that went away are given to others', async () => {
   for (const reader of readers.slice(2, 4)) reader.alive = false;
   assert.ok((await begin(9)) instanceof Buffer);
   assert.equal(await part(sim, leader, { backup: 3, part: 1 }), 'ERAFT_SNAPSHOT_LOST');
-  assert.ok((await part(sim, leader, { backup: 1, part: 1 })) instanceof Buffer, 'one that is read goes on');
+  assert.ok((await part(sim, leader, { backup: 1, part: 1 })) instanceof Buffer, 'the backup of a connected reader must stay readable');
 });
 
-test('a reader that has taken all places and fallen silent keeps one', async () => {
+test('when a stalled reader holds all backup slots, its idle backups are evicted for a new one', async () => {
   await using sim = await Simulation.start({ seed: 305 });
   const leader = sim.untilLeader();
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
@@ -83,12 +84,12 @@ test('a reader that has taken all places and fallen silent keeps one', async () 
   assert.equal(await part(sim, leader, { backup: 2, part: 1 }), 'ERAFT_SNAPSHOT_LOST');
 });
 
-test('replicas that are there make snapshots on request; one that is away is named', async () => {
+test('a compaction request makes a snapshot on each live node and reports a crashed node as unreachable', async () => {
   await using sim = await Simulation.start({ seed: 302 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
-  sim.run(100); // followers apply a little later
+  sim.run(100); // Followers apply slightly later than the leader.
   const [away = 0, asked = 0] = sim.ids.filter((id) => id !== leader);
   await sim.crash(away);
   let found: readonly Compaction[];

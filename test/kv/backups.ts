@@ -1,11 +1,14 @@
-// Backups of a simulated cluster, as a client asks for them.
+// Helpers that request backups from a simulated cluster, as a client would.
 import assert from 'node:assert/strict';
 import { decodeBackupReply, encodeBackupRequest } from '../../ts/proto/backup-frames.js';
 import { decodeError } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import type { Simulation } from '../support/simulated/simulation.js';
 
-/** One answer. Files are read by promises, so that real turns have to pass beside the virtual time. */
+/**
+ * Sends `frame` to a node and returns the response. Backup files are read asynchronously, so the real event loop must
+ * run between steps of virtual time.
+ */
 export async function ask(sim: Simulation, to: number, frame: Uint8Array, from = { alive: true }): Promise<Buffer> {
   let answer: Buffer | undefined;
   const reply = (bytes: Uint8Array): void => {
@@ -26,7 +29,7 @@ interface Request {
   readonly replica?: number;
 }
 
-/** The bytes of a part, or the code of an error. */
+/** Requests one part of a backup. Returns its bytes, or the error code. */
 export async function part(
   sim: Simulation,
   to: number,
@@ -38,7 +41,11 @@ export async function part(
   return Buffer.from(decodeBackupReply(frameBody(answer)).data);
 }
 
-/** All parts; or the code of an error. @param between - called with what has come so far, after each part */
+/**
+ * Downloads a whole backup. Returns its bytes, or the error code.
+ *
+ * @param afterEachPart - Called after each part, with the parts received so far.
+ */
 export async function backup(
   sim: Simulation,
   to: number,
@@ -49,7 +56,7 @@ export async function backup(
   for (let number = 0; ; number++) {
     const bytes = await part(sim, to, { backup: id, part: number });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
-      number -= 1; // asked for again
+      number -= 1; // Retry the same part.
       continue;
     }
     if (typeof bytes === 'string') return bytes;

@@ -1,4 +1,4 @@
-// Which cluster this is: a random id that the log gives, the same everywhere and for good.
+// The cluster id: a random id that is assigned through the log, is the same on all nodes, and never changes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
@@ -12,7 +12,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const idOf = (sim: Simulation, id: number): string => sim.node(id).clusterId;
 
-/** Says hello as a client does; what came back, in order. */
+/** Sends a client hello to a node. Returns an array to which the response frames are appended as they arrive. */
 function greet(sim: Simulation, to: number, cluster = ''): Uint8Array[] {
   const answers: Uint8Array[] = [];
   const reply = (frame: Uint8Array): void => {
@@ -26,11 +26,11 @@ function greet(sim: Simulation, to: number, cluster = ''): Uint8Array[] {
 async function formed(seed: number): Promise<Simulation> {
   const sim = await Simulation.start({ seed });
   sim.untilLeader();
-  sim.until(() => sim.ids.every((id) => idOf(sim, id) !== ''), 'everybody to know the cluster');
+  sim.until(() => sim.ids.every((id) => idOf(sim, id) !== ''), 'all nodes to learn the cluster id');
   return sim;
 }
 
-test('a cluster that is made anew in the same place is another one', async () => {
+test('a cluster recreated with the same nodes and addresses gets a different cluster id', async () => {
   let before = '';
   {
     await using sim = await formed(201);
@@ -41,10 +41,10 @@ test('a cluster that is made anew in the same place is another one', async () =>
   }
   await using anew = await formed(205);
   assert.notEqual(idOf(anew, 1), before);
-  assert.equal(greet(anew, 1, before)[0]?.[0], FRAME.error, 'a client of the old one is refused');
+  assert.equal(greet(anew, 1, before)[0]?.[0], FRAME.error, 'a client of the old cluster must be rejected');
 });
 
-test('the id outlives crashes, other leaders, and the log that has named it', async () => {
+test('the cluster id is unchanged after crashes and leader changes', async () => {
   await using sim = await formed(202);
   const before = idOf(sim, 1);
   const asker = new Asker(sim);
@@ -59,7 +59,7 @@ test('the id outlives crashes, other leaders, and the log that has named it', as
   for (const id of sim.ids) assert.equal(idOf(sim, id), before);
 });
 
-test('clients are welcome when the cluster has formed; until then they are told why they wait', async () => {
+test('a hello fails with ERAFT_UNAVAILABLE before the cluster has formed, and succeeds afterwards', async () => {
   await using sim = new Simulation({ seed: 203 });
   await sim.start(1);
   await sim.start(2);
@@ -72,15 +72,15 @@ test('clients are welcome when the cluster has formed; until then they are told 
   await sim.start(3);
   sim.untilLeader();
   const patient = greet(sim, 2);
-  sim.until(() => patient.length > 0, 'an answer');
+  sim.until(() => patient.length > 0, 'a response');
   assert.equal(patient[0]?.[0], FRAME.welcome);
   assert.equal(decodeWelcome(frameBody(patient[0] ?? new Uint8Array())).cluster, idOf(sim, 2));
 });
 
-test('a member that was away when the cluster formed is let in, and learns its id', async () => {
+test('a member that was down during bootstrap is admitted and learns the cluster id', async () => {
   await using sim = new Simulation({ seed: 204, ids: [1, 2, 3, 4, 5] });
   for (const id of [1, 2, 3, 4]) await sim.start(id);
-  sim.until(() => [1, 2, 3, 4].every((id) => idOf(sim, id) !== ''), 'four to know the cluster');
+  sim.until(() => [1, 2, 3, 4].every((id) => idOf(sim, id) !== ''), 'nodes 1 to 4 to learn the cluster id');
   await sim.start(5);
-  sim.until(() => idOf(sim, 5) === idOf(sim, 1), 'the fifth to know it as well');
+  sim.until(() => idOf(sim, 5) === idOf(sim, 1), 'node 5 to learn the cluster id');
 });

@@ -1,3 +1,4 @@
+// Smoke tests of a simulated three-node cluster, and of the simulation's determinism.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -8,7 +9,7 @@ const values = (answer: ReturnType<Asker['ask']>): readonly (string | undefined)
   return answer.kind === 'values' ? answer.values : [];
 };
 
-test('three replicas elect a leader, write through it, and read what was written from any of them', async () => {
+test('three nodes elect a leader, and a write through the leader is readable on every node', async () => {
   await using sim = await Simulation.start({ seed: 1 });
   const leader = sim.untilLeader();
   const asker = new Asker(sim);
@@ -35,7 +36,7 @@ async function story(seed: number): Promise<string> {
   return sim.traceHash;
 }
 
-test('the same inputs and seed give the same trace, another seed another one', async () => {
+test('the same seed produces the same trace, and a different seed produces a different trace', async () => {
   const [first, second, other] = [await story(7), await story(7), await story(8)];
   assert.equal(first, second);
   assert.notEqual(first, other);

@@ -1,4 +1,5 @@
-// A data folder was copied, and runs beside its original: the copy has the votes of the original, and must not use them.
+// A copy of a data directory runs at the same time as the original. Both have the same node id, so the copy must not
+// vote.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Trouble } from '../../ts/transport/trouble.js';
@@ -16,7 +17,7 @@ const TWICE: Trouble = {
   proven: true,
 };
 
-test('who is told by a peer that it runs twice takes no part until that is over', async () => {
+test('a node that a peer reports as a duplicate does not vote until the report is cleared', async () => {
   await using sim = await Simulation.start({ seed: 401 });
   const leader = sim.untilLeader();
   const [told = 0, other = 0] = sim.ids.filter((id) => id !== leader);
@@ -25,13 +26,13 @@ test('who is told by a peer that it runs twice takes no part until that is over'
   assertGolden('status of a replica that runs twice', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(leader);
   sim.run(10_000);
-  assert.equal(sim.leader([told, other]), 0, 'elected by the vote of a copy');
+  assert.equal(sim.leader([told, other]), 0, 'a leader was elected with the vote of a duplicate node');
   host?.onTrouble(leader, null);
   sim.untilLeader([told, other]);
   assert.equal(sim.node(told).service.status().problem, undefined);
 });
 
-test('a leader that is told so steps down, and the others elect another one', async () => {
+test('a leader that is reported as a duplicate steps down, and the other nodes elect a new leader', async () => {
   await using sim = await Simulation.start({ seed: 402 });
   const leader = sim.untilLeader();
   const others = sim.ids.filter((id) => id !== leader);
@@ -40,7 +41,7 @@ test('a leader that is told so steps down, and the others elect another one', as
   sim.untilLeader(others);
 });
 
-test('what somebody says who has not shown who it is has no such effect', async () => {
+test('a duplicate-node report from an unauthenticated peer does not stop a node from voting', async () => {
   await using sim = await Simulation.start({ seed: 403 });
   const leader = sim.untilLeader();
   const others = sim.ids.filter((id) => id !== leader);

@@ -1,4 +1,5 @@
-// Bits rot in what a replica has acknowledged: it asks, follows, is given everything back, and only then counts again.
+// Log repair after bit rot in acknowledged entries. The replica queries its peers, receives the lost entries from the
+// leader, and only then counts toward a quorum again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -14,14 +15,14 @@ const write = (asker: Asker, to: number, key: string): void =>
 
 const problem = (sim: Simulation, id: number): string => sim.node(id).service.status().problem ?? '';
 
-/** The storage's description of the damage that it found in the log. */
+/** Returns the storage engine's description of the corruption that it found in the log. */
 function damageOf(sim: Simulation, id: number): string {
   const damage = sim.process(id).storage?.groups()[0]?.damaged;
   assert.ok(damage);
   return damage.description;
 }
 
-/** Writes `count` keys, so that each is a record of its own. */
+/** Writes `count` keys, each in a separate log entry. */
 function writeMany(sim: Simulation, asker: Asker, leader: number, count: number): void {
   for (let i = 0; i < count; i++) {
     write(asker, leader, `key-${i}`);
@@ -30,7 +31,7 @@ function writeMany(sim: Simulation, asker: Asker, leader: number, count: number)
 }
 
 for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
-  test(`a damaged log is given back by the leader; seed ${seed}`, async () => {
+  test(`a follower with a corrupt log is repaired by the leader and loses no acknowledged write; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const asker = new Asker(sim);
     const leader = sim.untilLeader();
@@ -41,9 +42,9 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     await sim.start(damaged);
     assertMentions(problem(sim, damaged), damageOf(sim, damaged));
     assert.equal(sim.node(damaged).metrics().logDamaged, 1);
-    sim.until(() => problem(sim, damaged) === '', 'the repair');
+    sim.until(() => problem(sim, damaged) === '', 'log repair to finish');
     assert.equal(sim.node(damaged).metrics().logDamaged, 0);
-    // It has everything that it may have acknowledged: with it alone, the other follower's disk can go.
+    // The repaired replica has every entry that it may have acknowledged, so it can form a quorum with either peer.
     await sim.crash(third);
     write(asker, leader, 'with it');
     await sim.crash(leader);
@@ -54,7 +55,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
   });
 }
 
-test('while only one other replica can be asked, it takes no part: what it has forgotten could count', async () => {
+test('a replica with a corrupt log does not vote while only one of its two peers is reachable', async () => {
   await using sim = await Simulation.start({ seed: 511 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -66,12 +67,12 @@ test('while only one other replica can be asked, it takes no part: what it has f
   await sim.start(damaged);
   sim.run(10_000);
   assertGolden('one of two peers has answered', problem(sim, damaged).replace(damageOf(sim, damaged), '<damage>'));
-  assert.equal(sim.leader(), 0, 'two of three run, and one of them is not to be counted');
+  assert.equal(sim.leader(), 0, 'no leader may be elected, because one of the two running nodes is under repair');
   await sim.start(third);
-  sim.until(() => problem(sim, damaged) === '', 'the repair');
+  sim.until(() => problem(sim, damaged) === '', 'log repair to finish');
 });
 
-test('a disk that is full in the moment of the repair is waited for', async () => {
+test('log repair waits while the disk is full, and finishes when space is available', async () => {
   await using sim = await Simulation.start({ seed: 521 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -86,5 +87,5 @@ test('a disk that is full in the moment of the repair is waited for', async () =
   assert.equal(sim.process(damaged).failed, null);
   assertMentions(problem(sim, damaged), damageOf(sim, damaged));
   storage?.setCapacity(-1);
-  sim.until(() => problem(sim, damaged) === '', 'the repair');
+  sim.until(() => problem(sim, damaged) === '', 'log repair to finish');
 });

@@ -1,3 +1,5 @@
+// Node identity: a node whose disk was wiped must not vote under its old node id, and a new node must first register
+// its directory id with its peers.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -7,7 +9,7 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-test('an emptied disk under a known id neither votes nor acknowledges, says so, and is said to', async () => {
+test('a node restarted with a wiped disk neither votes nor acknowledges, and it and the leader report the mismatch', async () => {
   await using sim = await Simulation.start({ seed: 101 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -29,17 +31,18 @@ test('an emptied disk under a known id neither votes nor acknowledges, says so, 
   assert.match(seen?.refused ?? '', /^ERAFT_REPLICA_UNKNOWN/);
   assert.ok(sim.process(leader).log.some((line) => line.includes('ERAFT_REPLICA_UNKNOWN')));
 
-  // The acknowledged write is on the leader and perhaps on the emptied disk alone: without the leader nobody may be elected.
+  // The acknowledged write may have been only on the leader and the wiped disk, so no election may succeed while the
+  // leader is down.
   await sim.crash(leader);
   sim.run(10_000);
-  assert.equal(sim.leader([emptied, other]), 0, 'elected with the vote of an emptied disk');
+  assert.equal(sim.leader([emptied, other]), 0, 'a leader was elected with the vote of a wiped node');
   await sim.start(leader);
   const next = sim.untilLeader();
   const answer = asker.ask(next, readFrame(['a']));
   assert.deepEqual(answer.kind === 'values' ? answer.values : answer, ['1']);
 });
 
-test('a new cluster of three forms only when all have met; then two of them suffice', async () => {
+test('a three-node cluster bootstraps only after all three nodes have started, and then tolerates one failure', async () => {
   await using sim = new Simulation({ seed: 102 });
   await sim.start(1);
   await sim.start(2);
@@ -53,7 +56,7 @@ test('a new cluster of three forms only when all have met; then two of them suff
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
 });
 
-test('five replicas: the fifth joins late; emptied, it is a stranger even to those that never met it', async () => {
+test('a node that started late and is then wiped gets an identity mismatch, even after all its peers restart', async () => {
   await using sim = new Simulation({ seed: 103, ids: [1, 2, 3, 4, 5] });
   for (const id of [1, 2, 3, 4]) await sim.start(id);
   const leader = sim.untilLeader();
@@ -61,7 +64,7 @@ test('five replicas: the fifth joins late; emptied, it is a stranger even to tho
   await sim.start(5);
   const asker = new Asker(sim);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
-  sim.until(() => sim.node(5).service.status().lastIndex > 0, 'the fifth to follow');
+  sim.until(() => sim.node(5).service.status().lastIndex > 0, 'node 5 to receive entries');
   sim.run(500);
   await sim.crash(5);
   for (const id of sim.ids) if (id !== 5) await sim.crash(id);
@@ -72,7 +75,7 @@ test('five replicas: the fifth joins late; emptied, it is a stranger even to tho
   assert.equal(sim.node(5).service.status().role, 'unknown', sim.describe());
 });
 
-test('a blank replica takes no part before enough others hold its uid, even if a leader already reaches it', async () => {
+test('a node stays uninitialized until enough peers record its directory id, even if the leader can reach it', async () => {
   await using sim = new Simulation({ seed: 104, ids: [1, 2, 3, 4, 5] });
   for (const id of [1, 2, 3, 4]) await sim.start(id);
   const leader = sim.untilLeader();
@@ -88,6 +91,6 @@ test('a blank replica takes no part before enough others hold its uid, even if a
   const { role, term, lastIndex } = sim.node(5).service.status();
   assert.deepEqual({ role, term, lastIndex }, { role: 'blank', term: 0, lastIndex: 0 });
   sim.hub.heal();
-  sim.until(() => sim.node(5).service.status().role === 'follower', 'the fifth to be admitted');
-  sim.until(() => sim.node(5).service.status().lastIndex > 0, 'the fifth to follow');
+  sim.until(() => sim.node(5).service.status().role === 'follower', 'node 5 to be admitted');
+  sim.until(() => sim.node(5).service.status().lastIndex > 0, 'node 5 to receive entries');
 });

@@ -1,3 +1,4 @@
+// Crashes, partitions, process pauses and disk faults on a simulated three-node cluster with one shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
@@ -14,11 +15,11 @@ const valueIn = (answer: ReturnType<Asker['ask']>): string | undefined => {
   return answer.kind === 'values' ? answer.values[0] : undefined;
 };
 
-/** Writes key `k<i>` = `v<i>` to replica `to`; resolves the code of the answer. */
+/** Writes `k<i>` = `v<i>` through a node, and returns the response code. */
 const write = (asker: Asker, to: number, i: number): string =>
   codeOf(asker.ask(to, putFrame([{ key: `k${i}`, value: `v${i}` }])));
 
-test('the leader dies: the others elect another one, and everything acknowledged is there', async () => {
+test('when the leader crashes, a new leader is elected and has every acknowledged write', async () => {
   await using sim = await Simulation.start({ seed: 11 });
   const asker = new Asker(sim);
   const first = sim.untilLeader();
@@ -38,7 +39,7 @@ test('the leader dies: the others elect another one, and everything acknowledged
 });
 
 for (const seed of [21, 22, 23]) {
-  test(`acknowledged writes survive the crash of any replica, and of all; seed ${seed}`, async () => {
+  test(`acknowledged writes survive the crash of any one node and of all nodes; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const asker = new Asker(sim);
     const acknowledged = new Map<string, string>();
@@ -59,7 +60,7 @@ for (const seed of [21, 22, 23]) {
       for (const [request, [key, value]] of asked) {
         const answer = asker.answers.get(request);
         if (answer?.kind === 'written') acknowledged.set(key, value);
-        else acknowledged.delete(key); // in doubt from here on: any attempted value may stand
+        else acknowledged.delete(key); // The outcome is unknown, so any attempted value is valid.
       }
       sim.run(50);
       for (const id of victims) await sim.start(id);
@@ -74,7 +75,7 @@ for (const seed of [21, 22, 23]) {
   });
 }
 
-test('a minority that is cut off acknowledges nothing and steps down; the majority goes on', async () => {
+test('a leader partitioned into a minority acknowledges nothing and steps down, while the majority accepts writes', async () => {
   await using sim = await Simulation.start({ seed: 31 });
   const asker = new Asker(sim);
   const old = sim.untilLeader();
@@ -86,7 +87,7 @@ test('a minority that is cut off acknowledges nothing and steps down; the majori
   const leader = sim.untilLeader(rest);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'k0', value: 'new' }]))), 'written');
   sim.until(() => sim.node(old).service.status().role !== 'leader', 'the old leader to step down');
-  sim.until(() => asker.answers.has(doomed) && asker.answers.has(blind), 'honest answers');
+  sim.until(() => asker.answers.has(doomed) && asker.answers.has(blind), 'responses from the old leader');
   const [write1, read1] = [asker.answers.get(doomed), asker.answers.get(blind)];
   assert.equal(write1 === undefined ? '' : codeOf(write1), 'ERAFT_OUTCOME_UNKNOWN');
   assert.equal(read1 === undefined ? '' : codeOf(read1), 'ERAFT_NOT_LEADER');
@@ -95,7 +96,7 @@ test('a minority that is cut off acknowledges nothing and steps down; the majori
   for (const id of sim.ids) assert.equal(valueIn(asker.ask(id, readFrame(['k0']))), 'new');
 });
 
-test('the disk of the leader stalls: it steps down, the cluster goes on, and it takes part again afterwards', async () => {
+test('a leader with a stalled disk steps down, and catches up as a follower when the disk recovers', async () => {
   await using sim = await Simulation.start({ seed: 41 });
   const asker = new Asker(sim);
   const old = sim.untilLeader();
@@ -106,29 +107,29 @@ test('the disk of the leader stalls: it steps down, the cluster goes on, and it 
   assert.notEqual(leader, old);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'b', value: '2' }]))), 'written');
   sim.run(3_000);
-  assert.equal(sim.node(old).service.status().role, 'follower', 'with such a disk it neither leads nor stands');
+  assert.equal(sim.node(old).service.status().role, 'follower', 'a node with a stalled disk must neither lead nor campaign');
   assert.ok(asker.answers.has(request));
   sim.process(old).stalled = false;
   const [a, b] = [sim.node(old).service, sim.node(leader).service];
-  sim.until(() => a.status().appliedIndex === b.status().commitIndex, 'the disk to catch up');
+  sim.until(() => a.status().appliedIndex === b.status().commitIndex, 'the old leader to catch up');
   assert.equal(valueIn(asker.ask(old, readFrame(['b']))), '2');
 });
 
-test('a read that waits for the stalled disk of the leader is told to ask again when that steps down', async () => {
+test('a read blocked by the stalled disk of the leader fails with ERAFT_NOT_LEADER when the leader steps down', async () => {
   await using sim = await Simulation.start({ seed: 42 });
   const asker = new Asker(sim);
   const old = sim.untilLeader();
   assert.equal(codeOf(asker.ask(old, putFrame([{ key: 'a', value: '1' }]))), 'written');
   sim.process(old).stalled = true;
   asker.send(old, putFrame([{ key: 'a', value: '2' }]));
-  sim.run(100); // the others have committed it
+  sim.run(100); // The two followers commit the write.
   const read = asker.send(old, readFrame(['a'], { deadlineMs: 60_000 }));
   sim.run(4_000);
-  assert.equal(codeOf(asker.answers.get(read) ?? assert.fail('no answer')), 'ERAFT_NOT_LEADER');
-  assert.equal(valueIn(asker.ask(old, readFrame(['a']))), '2', 'asked again, the next leader answers');
+  assert.equal(codeOf(asker.answers.get(read) ?? assert.fail('no response')), 'ERAFT_NOT_LEADER');
+  assert.equal(valueIn(asker.ask(old, readFrame(['a']))), '2', 'the new leader must serve the retry');
 });
 
-test('a process that stood still hears the others before it judges them', async () => {
+test('a follower that resumes after a process pause does not start an election', async () => {
   await using sim = await Simulation.start({ seed: 51 });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -140,14 +141,14 @@ test('a process that stood still hears the others before it judges them', async 
   assert.deepEqual([sim.leader(), sim.node(leader).service.status().term], [leader, term], sim.describe());
 });
 
-test('a failed sync is the end of the replica, not of the cluster: everything is answered, and nothing after it', async () => {
+test('after a failed fsync, the node fails pending and new requests with ERAFT_FAILED, and the cluster stays available', async () => {
   await using sim = await Simulation.start({ seed: 61 });
   const asker = new Asker(sim);
   const old = sim.untilLeader();
   sim.run(200);
   sim.process(old).storage?.failOperation(1, 'error');
   const request = asker.send(old, putFrame([{ key: 'a', value: '1' }]));
-  sim.until(() => sim.process(old).failed !== null, 'the failure to be told');
+  sim.until(() => sim.process(old).failed !== null, 'the node to report the failure');
   const answer = asker.answers.get(request);
   assert.equal(answer === undefined ? '' : codeOf(answer), 'ERAFT_FAILED');
   assert.equal(answer?.kind === 'error' ? answer.error.outcome : '', 'unknown');
@@ -157,7 +158,7 @@ test('a failed sync is the end of the replica, not of the cluster: everything is
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '3' }]))), 'written');
 });
 
-test('a disk that has failed since the last turn is not laid to the peer that speaks next', async () => {
+test('a local disk failure found while handling a peer message fails the node, not the peer connection', async () => {
   await using sim = await Simulation.start({ seed: 62 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -168,7 +169,7 @@ test('a disk that has failed since the last turn is not laid to the peer that sp
   storage.failOperation(1, 'error');
   asker.send(leader, putFrame([{ key: 'a', value: '1' }]));
   for (let i = 0; i < 10_000 && storage.failure() === undefined; i++) sim.time.step();
-  assert.ok(storage.failure() !== undefined && host.failure === null, 'not told yet');
+  assert.ok(storage.failure() !== undefined && host.failure === null, 'the node must not have noticed the failure yet');
   const { term } = host.group.node;
   const of = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...of, transfer: 1, index: 1_000, chunks: 3, bytes: 3_000 });
@@ -176,7 +177,7 @@ test('a disk that has failed since the last turn is not laid to the peer that sp
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(follower.failed);
 });
 
-test('a follower that is far behind is caught up from the disk of the leader, in order', async () => {
+test('a follower that lags far behind catches up from the on-disk log of the leader', async () => {
   await using sim = await Simulation.start({ seed: 71, options: { limits: { appendBytesMax: 64 * 1024 } } });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -192,7 +193,7 @@ test('a follower that is far behind is caught up from the disk of the leader, in
   assert.deepEqual(stale.kind === 'values' && stale.values.map((v) => v?.length), [100_001, 100_002]);
 });
 
-test('full disks everywhere: writes are refused with nothing done, reads go on, and writes do when there is room again', async () => {
+test('when all disks are full, writes are rejected as not applied and reads succeed; writes resume when space is freed', async () => {
   await using sim = await Simulation.start({ seed: 81 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -210,7 +211,7 @@ test('full disks everywhere: writes are refused with nothing done, reads go on, 
   assert.equal(write(asker, leader, 1), 'written');
 });
 
-test('the log is cut behind what every member holds and the store has flushed; a restart finds the rest', async () => {
+test('the log is compacted once entries are replicated and flushed, and the data survives a restart', async () => {
   await using sim = await Simulation.start({ seed: 91, options: { limits: { maxLogBytes: 1 } } });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -220,14 +221,14 @@ test('the log is cut behind what every member holds and the store has flushed; a
     assert.equal(codeOf(answer), 'written');
     sim.run(20);
   }
-  sim.until(() => sim.ids.every((id) => sim.node(id).service.status().firstIndex > 1), 'every log to be cut');
+  sim.until(() => sim.ids.every((id) => sim.node(id).service.status().firstIndex > 1), 'every log to be compacted');
   for (const id of sim.ids) await sim.crash(id);
   for (const id of sim.ids) await sim.start(id);
   const answer = asker.ask(sim.untilLeader(), readFrame(['k9', 'k0']));
   assert.deepEqual(answer.kind === 'values' && answer.values.map((v) => v?.slice(0, 4)), ['119x', '110x']);
 });
 
-test('a log that is written faster than the disk takes it: the replica waits for room, and loses nothing', async () => {
+test('when writes arrive faster than the disk accepts them, the node applies backpressure and loses none', async () => {
   const storage = { queueBytesMax: 4 * 1024 * 1024 + 4096 };
   await using sim = await Simulation.start({ seed: 92, options: { storage } });
   const asker = new Asker(sim);
@@ -242,13 +243,14 @@ test('a log that is written faster than the disk takes it: the replica waits for
   }
   sim.run(100);
   for (const id of sim.ids) sim.process(id).stalled = false;
-  sim.until(() => requests.every((request) => asker.answers.has(request)), 'every answer');
+  sim.until(() => requests.every((request) => asker.answers.has(request)), 'all responses');
   for (const request of requests) assert.equal(asker.answers.get(request)?.kind, 'written');
 });
 
-// Rules 1 and 2 as the host keeps them: promises leave, and are counted, only when the disk has confirmed them.
+// Safety rules 1 and 2 at the multi-Raft layer: votes and append acknowledgements are sent and counted only once they
+// are durable.
 for (const healthy of ['the leader', 'a follower'] as const) {
-  test(`the disk of ${healthy} alone is no majority: nothing is acknowledged, and nobody is elected with it`, async () => {
+  test(`when only ${healthy} has a working disk, no write is acknowledged and no new leader is elected`, async () => {
     await using sim = await Simulation.start({ seed: 93 });
     const asker = new Asker(sim);
     const leader = sim.untilLeader();
@@ -257,18 +259,18 @@ for (const healthy of ['the leader', 'a follower'] as const) {
     for (const id of sim.ids) sim.process(id).stalled = id !== one;
     const { term } = sim.node(leader).service.status();
     const request = asker.send(leader, putFrame([{ key: 'a', value: '1' }], { deadlineMs: 60_000 }));
-    sim.run(900); // less than an election timeout: the leader still leads
+    sim.run(900); // Less than an election timeout, so the leader has not stepped down.
     assert.equal(asker.answers.has(request), false, sim.describe());
     sim.run(20_000);
     const now = sim.leader();
-    assert.ok(now === 0 || sim.node(now).service.status().term === term, 'elected without a majority of disks');
+    assert.ok(now === 0 || sim.node(now).service.status().term === term, 'a leader was elected without a quorum of working disks');
     assert.notEqual(asker.answers.get(request)?.kind, 'written');
     for (const id of sim.ids) sim.process(id).stalled = false;
     assert.equal(codeOf(asker.ask(sim.untilLeader(), putFrame([{ key: 'a', value: '2' }]))), 'written');
   });
 }
 
-test('an absent member holds the log back, and catches up from it however much of it has been flushed', async () => {
+test('a crashed follower holds back log compaction, and catches up from the log even after the store has flushed', async () => {
   await using sim = await Simulation.start({ seed: 94, options: { storage: { flushLogBytes: 4 * 1024 * 1024 } } });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -280,14 +282,14 @@ test('an absent member holds the log back, and catches up from it however much o
     sim.run(20);
   }
   sim.run(3_000);
-  assert.equal(sim.node(leader).service.status().firstIndex, 1, 'cut with a member still lacking it');
+  assert.equal(sim.node(leader).service.status().firstIndex, 1, 'compacted entries that a follower still needs');
   await sim.start(absent);
   const [a, b] = [sim.node(absent).service, sim.node(leader).service];
   sim.until(() => a.status().appliedIndex === b.status().commitIndex, 'catch-up');
-  sim.until(() => b.status().firstIndex > 1, 'the log to be cut');
+  sim.until(() => b.status().firstIndex > 1, 'the log to be compacted');
 });
 
-test('replicas that have voted and hold no entry yet when they are restarted: revisions begin at 1 all the same', async () => {
+test('when nodes restart after voting but with empty logs, the first write still gets revision 1', async () => {
   await using sim = await Simulation.start({ seed: 98 });
   const voted = (): boolean => sim.ids.every((id) => sim.process(id).holdings.first.image.durableHard.term > 0);
   for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.loss = 0.5;

@@ -1,18 +1,18 @@
-// A replica is killed with a request on its way, starts again, and asks for something else.
+// A node crashes with a forwarded request in flight, restarts, and forwards a different request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 for (const seed of [301, 302]) {
-  test(`no answer to a process that is gone reaches the next one, seed ${seed}`, async () => {
+  test(`a response to a request from before a restart is not matched to a new request; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const asker = new Asker(sim);
     const leader = sim.untilLeader();
     const puts = ['a', 'b'].map((key) => ({ key, value: `value of ${key}` }));
     assert.equal(codeOf(asker.ask(leader, putFrame(puts))), 'written');
     const [follower = 0, absent = 0] = sim.ids.filter((id) => id !== leader);
-    await sim.crash(absent); // so that the leader can answer nothing without the follower
+    await sim.crash(absent); // The leader now needs `follower` for a quorum.
     for (let life = 0; life < 2; life++) {
       await sim.crash(follower);
       await sim.start(follower);

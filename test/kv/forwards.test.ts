@@ -1,4 +1,4 @@
-// Requests that another replica answers, or not.
+// Bookkeeping for requests that are forwarded to another node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvContext } from '../../ts/kv/context.js';
@@ -8,7 +8,7 @@ import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
 
-test('answers that were lost take places only until nobody waits for them', () => {
+test('a forwarded request whose response is lost frees its slot when it expires', () => {
   const context = {
     network: { connected: () => true, send: () => true },
     host: { sent: () => undefined },

@@ -1,4 +1,4 @@
-// Leadership that is handed over: whoever asks meanwhile waits a little, and is answered by the next leader.
+// Leadership transfer: requests that arrive during a transfer are held briefly, and then served by the new leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -8,7 +8,7 @@ import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js'
 
 const assertGolden = goldenFile(import.meta.url);
 
-/** Far longer than any test here takes: nobody loses patience with a leader, so only a leader can cause an election. */
+/** An election timeout far longer than any test here, so that only a leadership transfer can cause an election. */
 const PATIENT = { electionTimeoutMs: 600_000 };
 
 async function patient(seed: number): Promise<{ sim: Simulation; asker: Asker; leader: number }> {
@@ -19,7 +19,7 @@ async function patient(seed: number): Promise<{ sim: Simulation; asker: Asker; l
   return { sim, asker: new Asker(sim), leader: sim.untilLeader() };
 }
 
-/** One write and one read to each replica, again and again. Returns the request numbers. */
+/** Sends one write and one read to each node, `rounds` times. Returns the request ids. */
 function askAll(sim: Simulation, asker: Asker, rounds: number): number[] {
   const requests: number[] = [];
   for (let round = 0; round < rounds; round++) {
@@ -40,7 +40,7 @@ const codes = (asker: Asker, requests: readonly number[]): Set<string> =>
     }),
   );
 
-test('no request fails when a leader leaves, wherever it was sent to', async () => {
+test('during a leadership transfer, requests to any node succeed', async () => {
   for (const seed of [1, 2, 3, 4]) {
     const { sim, asker, leader } = await patient(seed);
     await using _ = sim;
@@ -55,17 +55,17 @@ test('no request fails when a leader leaves, wherever it was sent to', async () 
   }
 });
 
-test('the disk of the leader is full: another one leads, and writes and reads go on', async () => {
+test('a leader with a full disk transfers leadership, and reads and writes continue', async () => {
   const { sim, asker, leader } = await patient(5);
   await using _ = sim;
-  sim.run(20); // others keep up with it: somebody can take over
+  sim.run(20); // Let the followers catch up, so that one of them can be the transferee.
   const makeRoom = fillDisk(sim, leader);
   const requests = askAll(sim, asker, 20);
   sim.run(100);
   const next = sim.leader();
   assert.notEqual(next, leader);
   assert.deepEqual(codes(asker, requests), new Set(['written', 'values']));
-  // Then the next one fills up, and so on. The last one with room cannot commit anything alone, and says why.
+  // Fill the new leader's disk too. The last node with free space cannot commit alone, and its error gives the reason.
   fillDisk(sim, next);
   sim.run(500);
   const last = sim.leader();
@@ -79,13 +79,13 @@ test('the disk of the leader is full: another one leads, and writes and reads go
   assert.equal(codeOf(asker.ask(last, putFrame([{ key: 'k', value: 'v' }]))), 'written');
 });
 
-test('no write fails when a leader leaves that is slow to apply', async () => {
+test('when a leader that is slow to apply transfers leadership, no write fails', async () => {
   const { sim, asker, leader } = await patient(6);
   await using _ = sim;
   const machine = sim.process(leader).storage?.machine;
   if (machine === undefined) throw new Error('the leader is down');
   const { results, evaluate, evaluated } = machine;
-  machine.results = () => 0; // the apply thread is at work
+  machine.results = () => 0; // Simulates a busy apply thread.
   machine.evaluated = () => 0;
   machine.evaluate = (group, to) => evaluate.call(machine, group, to) && false;
   const write = (): number => asker.send(leader, putFrame([{ key: 'k', value: 'v' }]));
@@ -94,7 +94,7 @@ test('no write fails when a leader leaves that is slow to apply', async () => {
     requests.push(write());
     sim.run(10);
   }
-  requests.push(write()); // gathered, as too many wait already
+  requests.push(write()); // This write is queued, because too many entries are waiting to be applied.
   sim.process(leader).raft?.handOver();
   sim.process(leader).host?.wake();
   sim.run(100);

@@ -1,4 +1,4 @@
-// Somebody speaks in the name of a peer. Whatever it says, the connection ends and the replica does not.
+// An attacker impersonates a peer. An invalid message must close the connection, and must not fail the node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -12,7 +12,10 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-/** What replica `to` makes of a message of `m.from`: '' = it takes it. */
+/**
+ * Delivers a Raft message to the node `message.to`. Returns the error text, or an empty string if the node accepts the
+ * message.
+ */
 function say(sim: Simulation, m: Message): string {
   const frame = encodeRaftFrame([{ group: 1, message: m, recordBytes: 0 }]);
   try {
@@ -24,7 +27,7 @@ function say(sim: Simulation, m: Message): string {
   }
 }
 
-test('one message of the last term does not end all elections', async () => {
+test('a message with the maximum term is rejected, and later elections still succeed', async () => {
   await using sim = await Simulation.start({ seed: 101 });
   const leader = sim.untilLeader();
   const from = sim.ids.find((id) => id !== leader) ?? 0;
@@ -47,7 +50,7 @@ test('one message of the last term does not end all elections', async () => {
   assert.ok((sim.process(next).raft?.term ?? last) < 100);
 });
 
-test('what contradicts a leader ends the connection, and the leader leads on', async () => {
+test('a message that contradicts the state of the leader is rejected, and the leader keeps its term', async () => {
   await using sim = await Simulation.start({ seed: 102 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -74,7 +77,7 @@ test('what contradicts a leader ends the connection, and the leader leads on', a
   assert.equal(sim.process(leader).raft?.term, term);
 });
 
-test('strangers at the addresses of the others say that a replica was removed: it tells that, and goes on', async () => {
+test('when unauthenticated peers claim that a node was removed, the node shows this in its status and keeps replicating', async () => {
   await using sim = await Simulation.start({ seed: 103 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();

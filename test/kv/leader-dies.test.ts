@@ -1,5 +1,5 @@
-// A process that dies closes its connections, which is news that nobody has to wait for. What the core makes of it:
-// test/raft/transcripts/leader-dies*.txt.
+// A crashed process closes its connections, so followers detect the loss of the leader without waiting for an election
+// timeout. The Raft core's part is tested in test/raft/transcripts/leader-dies*.txt.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Simulation } from '../support/simulated/simulation.js';
@@ -10,29 +10,29 @@ for (const ids of [
   [1, 2, 3],
   [1, 2, 3, 4, 5],
 ]) {
-  test(`of ${ids.length} replicas, another one leads long before an election timeout has passed`, async () => {
+  test(`when the leader of ${ids.length} nodes crashes, a new leader is elected within a tenth of the election timeout`, async () => {
     for (let seed = 1; seed <= 10; seed++) {
       await using simulation = await Simulation.start({ seed, ids, options: { electionTimeoutMs: ELECTION_MS } });
       const leader = simulation.untilLeader();
       simulation.run(500);
       await simulation.crash(leader);
       const others = ids.filter((id) => id !== leader);
-      simulation.until(() => simulation.leader(others) !== 0, 'another leader', ELECTION_MS / 10);
+      simulation.until(() => simulation.leader(others) !== 0, 'a new leader', ELECTION_MS / 10);
     }
   });
 }
 
-test('a leader that has lost one connection goes on leading', async () => {
+test('a leader that loses its connection to one follower keeps its leadership and term', async () => {
   await using simulation = await Simulation.start({ seed: 1 });
   const leader = simulation.untilLeader();
   simulation.run(500);
   const { term } = simulation.process(leader).raft ?? assert.fail();
   const follower = simulation.ids.find((id) => id !== leader) ?? 0;
   simulation.hub.sever(leader, follower);
-  simulation.until(() => simulation.process(follower).raft?.role === 'preCandidate', 'a question whether it lives');
+  simulation.until(() => simulation.process(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
   simulation.run(100);
   simulation.hub.heal();
-  simulation.until(() => simulation.process(follower).raft?.leader === leader, 'the follower is back');
+  simulation.until(() => simulation.process(follower).raft?.leader === leader, 'the follower to rejoin the leader');
   assert.equal(simulation.process(leader).raft?.role, 'leader');
   assert.equal(simulation.process(leader).raft?.term, term);
 });

@@ -1,4 +1,5 @@
-// Appends and reads of many clients while leaders die, disks lose what was not synced, and the network drops and cuts.
+// Linearizability of concurrent appends and reads under leader crashes, loss of unsynced writes, process pauses,
+// message loss and partitions.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
@@ -7,7 +8,7 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 import { checkMarks, MarkClient } from './marks.js';
 
 for (const seed of seeds(301, 302, 303, 304)) {
-  test(`reads and appends are linearizable across leader changes, crashes and cuts; seed ${seed}`, async () => {
+  test(`reads and appends are linearizable under leader changes, crashes and partitions; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd', 'e'].map((name) => new MarkClient(sim, name));
     sim.untilLeader();
@@ -42,7 +43,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
     const last = new Asker(sim).ask(leader, readFrame(['log']));
     assert.equal(codeOf(last), 'values', sim.describe());
     const operations = clients.flatMap((client) => client.operations);
-    assert.ok(operations.filter((o) => o.outcome === 'ok').length > 100, 'little was done');
+    assert.ok(operations.filter((o) => o.outcome === 'ok').length > 100, 'too few operations succeeded');
     checkMarks(operations, last.kind === 'values' ? (last.values[0] ?? '') : '');
   });
 }

@@ -1,19 +1,19 @@
-// Appends and reads of one value. Each append is of a mark of its own, so that a value tells which appends it holds, and in which
-// order: what linearizable means can be checked one by one, without a search.
+// A workload of appends and reads on one key. Each append adds a unique token, so a value shows which appends it
+// includes and in which order. Linearizability can therefore be checked directly, without a search.
 import assert from 'node:assert/strict';
 import { appendFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, type Simulation } from '../support/simulated/simulation.js';
 
 export interface Operation {
   readonly request: number;
-  readonly mark: string | null; // null: a read
+  readonly mark: string | null; // Null for a read.
   readonly called: number;
   returned: number;
   value: string | null;
   outcome: 'ok' | 'no' | 'unknown';
 }
 
-/** One who appends and reads, one thing after the other, at any replica. */
+/** A client that sends one append or read at a time, each to a random running node. */
 export class MarkClient {
   readonly operations: Operation[] = [];
   readonly asker: Asker;
@@ -27,7 +27,9 @@ export class MarkClient {
     this.asker = new Asker(sim);
   }
 
-  /** Takes in the answer if there is one, and asks the next thing when nothing is under way. */
+  /**
+   * Records the outcome of the operation in flight if it has a response or has timed out, and then starts the next one.
+   */
   step(): void {
     const now = this.#sim.time.now();
     const busy = this.#busy;
@@ -53,30 +55,33 @@ export class MarkClient {
   }
 }
 
-/** Appends must appear once, never when refused, always when acknowledged, and in real time's order; reads see a prefix. */
+/**
+ * Asserts that a history is linearizable. An acknowledged append appears exactly once and a rejected append never.
+ * Appends respect real-time order, and each read returns an up-to-date prefix of the final value.
+ */
 export function checkMarks(operations: readonly Operation[], final: string): void {
   const order = new Map(final.split(';').slice(0, -1).map((mark, i) => [`${mark};`, i])); // biome-ignore format: one line
-  assert.equal(order.size, final.split(';').length - 1, 'a mark stands twice');
+  assert.equal(order.size, final.split(';').length - 1, 'a token appears twice');
   for (const { mark, outcome } of operations) {
     if (mark === null) continue;
-    if (outcome === 'ok') assert.ok(order.has(mark), `${mark} was acknowledged and is lost`);
-    if (outcome === 'no') assert.ok(!order.has(mark), `${mark} was refused and is there`);
+    if (outcome === 'ok') assert.ok(order.has(mark), `${mark} was acknowledged but is missing`);
+    if (outcome === 'no') assert.ok(!order.has(mark), `${mark} was rejected but is present`);
   }
   const held = new Map(operations.map((o) => [o, (o.value?.split(';').length ?? 1) - 1]));
   const reads = operations.filter((o) => o.value !== null);
   for (const read of reads) {
-    assert.ok(final.startsWith(read.value ?? ''), 'a read saw what was never so');
+    assert.ok(final.startsWith(read.value ?? ''), 'a read returned a value that is not a prefix of the final value');
     const marks = held.get(read) ?? 0;
     for (const o of operations) {
       const place = o.mark === null ? -1 : (order.get(o.mark) ?? -1);
       if (place < 0) continue;
       const sees = place < marks;
       if (o.outcome === 'ok' && o.returned < read.called)
-        assert.ok(sees, `a read called at ${read.called} misses ${o.mark}`);
+        assert.ok(sees, `a read invoked at ${read.called} misses ${o.mark}`);
       if (o.called > read.returned) assert.ok(!sees, `a read returned at ${read.returned} sees the later ${o.mark}`);
     }
     for (const other of reads) {
-      if (other.returned < read.called) assert.ok((held.get(other) ?? 0) <= marks, 'a later read saw less');
+      if (other.returned < read.called) assert.ok((held.get(other) ?? 0) <= marks, 'a later read returned fewer tokens than an earlier read');
     }
   }
   const done = operations.filter((o) => o.mark !== null && o.outcome === 'ok');

@@ -1,4 +1,5 @@
-// Members that change at the worst moment. Each of these once lost a committed entry, or stopped a cluster for good.
+// Regression tests for membership changes that race with other events. Each case once lost a committed entry or made a
+// cluster permanently unavailable.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { infoOf } from '../../ts/base/feature-level.js';
@@ -22,7 +23,7 @@ const BIG = 'x'.repeat(400_000);
 
 function raft(sim: Simulation, id: number): RaftNode {
   const node = sim.process(id).raft;
-  assert.ok(node, `replica ${id} is down`);
+  assert.ok(node, `node ${id} is down`);
   return node;
 }
 
@@ -32,7 +33,7 @@ function write(sim: Simulation, asker: Asker, leader: number): void {
   sim.run(20);
 }
 
-/** Writes until the log of the leader begins at `index` or later. */
+/** Writes until the first index of the leader's log is at least `index`. */
 function cutLog(sim: Simulation, asker: Asker, leader: number, index: number): void {
   while (sim.node(leader).service.status().firstIndex < index) write(sim, asker, leader);
 }
@@ -59,7 +60,7 @@ function others(sim: Simulation, id: number): [number, number] {
   return [one, two];
 }
 
-test('a snapshot that a leader makes while it replays its log does not bring former members back', async () => {
+test('a snapshot taken while the leader replays its log does not restore removed members', async () => {
   await using sim = await Simulation.start({ seed: 531, options: SMALL });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -69,7 +70,7 @@ test('a snapshot that a leader makes while it replays its log does not bring for
   sim.run(1_000);
   await sim.crash(replaced);
   sim.run(100);
-  // `away` acknowledges the change, and is gone before it hears that it is committed.
+  // `lagging` acknowledges the change, and crashes before it learns that the change is committed.
   asker.send(leader, membersFrame({ what: 'replace', id: replaced, by: newcomer }, 5_000));
   const joint = raft(sim, leader).lastIndex + 1;
   while (raft(sim, leader).commit < joint) sim.run(0.02);
@@ -99,7 +100,7 @@ test('a snapshot that a leader makes while it replays its log does not bring for
   assert.notEqual(sim.leader([leader, newcomer]), 0);
 });
 
-test('who joins after the log was cut gets a snapshot that knows it', async () => {
+test('a node that joins after log compaction receives a snapshot whose configuration includes it', async () => {
   await using sim = await Simulation.start({ seed: 532, ids: [1], options: SMALL });
   const asker = new Asker(sim);
   sim.untilLeader();
@@ -111,10 +112,10 @@ test('who joins after the log was cut gets a snapshot that knows it', async () =
   const joined = [await join(sim, asker), await join(sim, asker)];
   const hasAll = (id: number) => sim.node(id).service.status().appliedIndex === raft(sim, sim.untilLeader()).commit;
   const vote = () => raft(sim, sim.untilLeader()).conf.voters.length === 3;
-  sim.until(() => joined.every(hasAll) && vote(), 'both to have everything, and to vote', 60_000);
+  sim.until(() => joined.every(hasAll) && vote(), 'both new nodes to catch up and become voters', 60_000);
 });
 
-test('who was away while somebody joined votes for the newcomer, and takes entries from it', async () => {
+test('a node that was down during a join votes for the new node and accepts its entries', async () => {
   await using sim = await Simulation.start({ seed: 533 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -129,10 +130,10 @@ test('who was away while somebody joined votes for the newcomer, and takes entri
   await sim.start(away);
   assert.equal(sim.untilLeader([away, newcomer]), newcomer);
   write(sim, asker, newcomer);
-  sim.until(() => sim.node(away).service.status().lastIndex === raft(sim, newcomer).lastIndex, 'it to catch up');
+  sim.until(() => sim.node(away).service.status().lastIndex === raft(sim, newcomer).lastIndex, 'the restarted node to catch up');
 });
 
-test('a new leader does not count on a member that it has not heard', async () => {
+test('a new leader does not make a membership change whose quorum needs a member that has not responded', async () => {
   await using sim = await Simulation.start({ seed: 534 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -141,12 +142,12 @@ test('a new leader does not count on a member that it has not heard', async () =
   await sim.crash(dead);
   sim.run(5_000);
   handOver(sim, leader);
-  sim.until(() => sim.leader() === alive, 'the other one to lead');
+  sim.until(() => sim.leader() === alive, 'the live follower to become leader');
   assert.equal(codeOf(asker.ask(alive, membersFrame({ what: 'remove', id: leader }, 3_000))), 'ERAFT_TIMEOUT');
   write(sim, asker, sim.untilLeader());
 });
 
-test('a change that cannot begin holds up no other one', async () => {
+test('a membership change that cannot start does not block a later change', async () => {
   await using sim = await Simulation.start({ seed: 535 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -159,7 +160,7 @@ test('a change that cannot begin holds up no other one', async () => {
   assert.equal(codeOf(asker.ask(leader, membersFrame({ what: 'remove', id: dead }, 3_000))), 'members');
 });
 
-test('an address that nobody could dial is refused', async () => {
+test('a join request with an invalid address is rejected', async () => {
   await using sim = await Simulation.start({ seed: 536, ids: [1] });
   const asker = new Asker(sim);
   const uid = '0123456789abcdef';
@@ -169,12 +170,12 @@ test('an address that nobody could dial is refused', async () => {
   }
 });
 
-test('the first replica of a store that has grown does not begin anew when its disk is emptied', async () => {
+test('the original node of a store that grew into a cluster does not bootstrap again after its disk is wiped', async () => {
   await using sim = await Simulation.start({ seed: 537, ids: [1] });
   const asker = new Asker(sim);
   sim.untilLeader();
   const joined = [await join(sim, asker), await join(sim, asker)];
-  sim.until(() => raft(sim, sim.untilLeader()).conf.voters.length === 3, 'all to vote');
+  sim.until(() => raft(sim, sim.untilLeader()).conf.voters.length === 3, 'all nodes to become voters');
   sim.run(1_000);
   await sim.crash(1);
   sim.untilLeader(joined);
@@ -185,7 +186,7 @@ test('the first replica of a store that has grown does not begin anew when its d
   assertGolden('status of an emptied first replica', maskNumbers(sim.node(1).service.status().problem ?? ''));
 });
 
-test('a follower or learner that is removed learns it', async () => {
+test('a removed follower or learner reports the role "removed"', async () => {
   await using sim = await Simulation.start({ seed: 538 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -195,12 +196,12 @@ test('a follower or learner that is removed learns it', async () => {
   for (const id of [learner, others(sim, leader)[0]]) {
     change(sim, asker, { what: 'remove', id });
     const status = () => sim.node(id).service.status();
-    sim.until(() => status().role === 'removed', `replica ${id} to learn it`, 30_000);
+    sim.until(() => status().role === 'removed', `node ${id} to learn of its removal`, 30_000);
     assertMentions(status().problem, id);
   }
 });
 
-test('a leader that is removed sends its clients to the next one', async () => {
+test('a removed leader redirects its clients to the new leader', async () => {
   await using sim = await Simulation.start({ seed: 539 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -212,19 +213,19 @@ test('a leader that is removed sends its clients to the next one', async () => {
   assert.deepEqual([id, removed], [next, true]);
 });
 
-test('a replica that was removed sends its clients to one member after the other, whoever it once had lead', async () => {
+test('a removed node redirects clients to each current member in rotation, and not to a removed former transferee', async () => {
   await using sim = await Simulation.start({ seed: 540 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   sim.run(500);
   handOver(sim, leader);
-  sim.until(() => ![0, leader].includes(sim.leader()), 'another one to lead');
+  sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   const heir = sim.leader();
   change(sim, asker, { what: 'lead', id: leader });
   change(sim, asker, { what: 'remove', id: heir });
   await sim.crash(heir);
   const newcomer = await join(sim, asker);
-  sim.until(() => raft(sim, sim.untilLeader()).conf.voters.includes(newcomer), 'the newcomer to vote');
+  sim.until(() => raft(sim, sim.untilLeader()).conf.voters.includes(newcomer), 'the new node to become a voter');
   change(sim, asker, { what: 'lead', id: leader });
   change(sim, asker, { what: 'remove', id: leader });
   const told = new Set<number>();
@@ -236,7 +237,7 @@ test('a replica that was removed sends its clients to one member after the other
   assert.deepEqual([...told].sort(), [...members].sort());
 });
 
-test('clients of a replica that was removed are sent on when the leader that it knew dies', async () => {
+test('when the leader crashes, a removed node redirects its clients to the new leader', async () => {
   await using sim = await Simulation.start({ seed: 541, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -245,10 +246,10 @@ test('clients of a replica that was removed are sent on when the leader that it 
   change(sim, asker, { what: 'remove', id: removed ?? 0 });
   await sim.crash(leader);
   const next = sim.untilLeader(rest);
-  sim.until(() => sim.node(removed ?? 0).service.leader.id === next, 'it to name the next leader', 10_000);
+  sim.until(() => sim.node(removed ?? 0).service.leader.id === next, 'the removed node to redirect to the new leader', 10_000);
 });
 
-test('a log that is repaired knows the members of now, although the records that name them were lost', async () => {
+test('a repaired replica has the current configuration, even if its configuration entries were lost', async () => {
   await using sim = await Simulation.start({ seed: 801 });
   const asker = new Asker(sim);
   sim.untilLeader();
@@ -268,7 +269,8 @@ test('a log that is repaired knows the members of now, although the records that
   const leader = sim.untilLeader();
   const damaged = sim.process([1, 2, 3].find((id) => id !== leader) ?? 0);
   await damaged.stop();
-  // In front of the records that name the members, so that the log is cut there, and goes on behind what the store holds.
+  // Corrupt a frame before the configuration entries. The log is then truncated there, and resumes after the store's
+  // applied index.
   for (let seed = 1; ; seed++) {
     damaged.copyFolder();
     const frame = parseRot(damaged.rot(seed))?.frame ?? 0;
@@ -276,7 +278,7 @@ test('a log that is repaired knows the members of now, although the records that
     damaged.putBack();
   }
   await damaged.start();
-  sim.until(() => damaged.host?.logDamaged === false, 'the repair', 30_000);
+  sim.until(() => damaged.host?.logDamaged === false, 'log repair to finish', 30_000);
   assert.deepEqual(raft(sim, damaged.id).conf.voters, [1, 2, 3, 4, 5]);
   assert.deepEqual(damaged.host?.membership.ids, [1, 2, 3, 4, 5]);
 });

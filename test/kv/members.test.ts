@@ -1,4 +1,5 @@
-// Members that come and go while the cluster serves: joined, promoted, replaced, removed, in any weather.
+// Membership changes (join, promotion, replacement and removal) while the cluster serves requests, with and without
+// faults.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MembersReply } from '../../ts/proto/members.js';
@@ -14,7 +15,7 @@ function untilRoles(sim: Simulation, asker: Asker, wanted: string): void {
   sim.until(() => roles(change(sim, asker, { what: 'list' })) === wanted, wanted);
 }
 
-test('a store alone grows to three and five, a machine is replaced, and the leader is removed', async () => {
+test('a standalone store keeps its data as it grows to five nodes, replaces a node and removes its leader', async () => {
   await using sim = await Simulation.start({ seed: 501, ids: [1] });
   const asker = new Asker(sim);
   sim.untilLeader();
@@ -24,11 +25,11 @@ test('a store alone grows to three and five, a machine is replaced, and the lead
   assert.equal(
     roles(change(sim, asker, { what: 'list' })),
     '1 voter, 2 learner',
-    'two voters tolerate no more than one',
+    'the second node must stay a learner, because two voters tolerate no more failures than one',
   );
   for (let ms = 0; ms < 2_000; ms++) {
     sim.run(1);
-    assert.equal(sim.process(2).raft?.leader, 1, 'it follows, and does not look for another leader');
+    assert.equal(sim.process(2).raft?.leader, 1, 'the learner must keep following node 1');
   }
   await join(sim, asker);
   untilRoles(sim, asker, '1 voter, 2 voter, 3 voter');
@@ -42,7 +43,7 @@ test('a store alone grows to three and five, a machine is replaced, and the lead
   assert.equal(roles(change(sim, asker, { what: 'list' })), '1 voter, 2 voter, 3 voter, 4 voter, 6 voter');
   const leader = sim.untilLeader();
   change(sim, asker, { what: 'remove', id: leader });
-  sim.until(() => ![0, leader].includes(sim.leader()), 'another leader');
+  sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   sim.run(2_000);
   assert.equal(sim.node(leader).service.role, 'removed');
   for (const id of sim.ids.filter((other) => other !== leader && other !== 5)) {
@@ -50,7 +51,7 @@ test('a store alone grows to three and five, a machine is replaced, and the lead
     assert.ok(answer.kind === 'values', codeOf(answer));
     assert.deepEqual(answer.values, ['v']);
   }
-  // And they know each other again after a power failure of all.
+  // The membership survives a power failure of all nodes.
   const left = sim.ids.filter((id) => id !== leader && id !== 5);
   for (const id of left) await sim.crash(id);
   for (const id of left) await sim.start(id);
@@ -58,8 +59,8 @@ test('a store alone grows to three and five, a machine is replaced, and the lead
   assert.equal(codeOf(asker.ask(left[0] ?? 0, putFrame([{ key: 'k', value: 'w' }]))), 'written');
 });
 
-test('the first replica starts again as it was first started, also when others have joined', async () => {
-  await using sim = await Simulation.start({ seed: 502, ids: [1] }); // its options name itself alone
+test('the original node restarts with its standalone options after other nodes have joined', async () => {
+  await using sim = await Simulation.start({ seed: 502, ids: [1] }); // Node 1's options list no peers.
   const asker = new Asker(sim);
   sim.untilLeader();
   await join(sim, asker);
@@ -67,11 +68,11 @@ test('the first replica starts again as it was first started, also when others h
   untilRoles(sim, asker, '1 voter, 2 voter, 3 voter');
   await sim.crash(1);
   await sim.start(1);
-  sim.until(() => sim.node(1).service.role === 'follower' || sim.leader() === 1, 'it takes part');
+  sim.until(() => sim.node(1).service.role === 'follower' || sim.leader() === 1, 'node 1 to rejoin');
 });
 
 for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
-  test(`nothing is lost while members change under crashes and cuts; seed ${seed}`, async () => {
+  test(`no write is lost when members are replaced under crashes and partitions; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd'].map((name) => new MarkClient(sim, name));
     const asker = new Asker(sim);
@@ -115,12 +116,12 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
   });
 }
 
-test('who is named leads, whoever is asked; who cannot is told so', async () => {
+test('a leadership transfer can be requested at any node, and fails if the transferee is down or unknown', async () => {
   await using sim = await Simulation.start({ seed: 521 });
   const asker = new Asker(sim);
   for (const wanted of [2, 3, 1, 1]) {
     const before = sim.untilLeader();
-    sim.run(500); // until the others keep up with it
+    sim.run(500); // Let the followers catch up.
     const asked = wanted === 2 ? before : (sim.ids.find((id) => id !== before) ?? 0);
     const answer = asker.ask(asked, membersFrame({ what: 'lead', id: wanted }));
     assert.equal(answer.kind, 'members', codeOf(answer));

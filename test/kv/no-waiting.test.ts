@@ -1,4 +1,5 @@
-// Nobody waits at a replica that cannot help: one that cannot send to the leader, or has made way for its disk.
+// Requests fail promptly on a node that cannot serve them: a node that cannot send to the leader, or a leader that
+// stepped down because of its disk.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
@@ -8,7 +9,7 @@ import { FRAME, writeFrameHeader } from '../../ts/proto/frame.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
-/** No request here ends because it is late. */
+/** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
 const OPEN = new Uint8Array(0);
 
@@ -25,13 +26,16 @@ function watchFrame(): Buffer {
   return frame;
 }
 
-/** As over TCP, where each direction has its own connection: `from` has none to `to`, and still hears it. */
+/**
+ * Breaks the connection from `from` to `to`, while `from` still receives from `to`. This can happen over TCP, where
+ * each direction has its own connection.
+ */
 function mute(sim: Simulation, from: number, to: number): void {
   sim.hub.cut(from, to);
-  const network = sim.process(from).endpoint ?? assert.fail('it is down');
+  const network = sim.process(from).endpoint ?? assert.fail('the node is down');
   const connected = network.connected.bind(network);
   network.connected = (id) => id !== to && connected(id);
-  // The hub delivers nothing without a connection.
+  // The simulated network delivers nothing without a connection, so deliver the other direction here.
   const { onSend } = sim.hub;
   sim.hub.onSend = (sender, receiver, frame) => {
     onSend?.(sender, receiver, frame);
@@ -40,7 +44,7 @@ function mute(sim: Simulation, from: number, to: number): void {
   };
 }
 
-test('watchers are sent away from a replica that hears its leader and cannot send to it', async () => {
+test('a watch fails with ERAFT_NOT_LEADER on a follower that receives from the leader but cannot send to it', async () => {
   await using sim = await Simulation.start({ seed: 1 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -52,15 +56,15 @@ test('watchers are sent away from a replica that hears its leader and cannot sen
   assert.equal(codeAt(asker, watch), 'none');
   mute(sim, follower, leader);
   sim.run(3_000);
-  assert.equal(sim.process(follower).raft?.leader, leader, 'it still hears its leader');
+  assert.equal(sim.process(follower).raft?.leader, leader, 'the follower must still know its leader');
   assert.equal(codeAt(asker, watch), 'ERAFT_NOT_LEADER');
 });
 
-test('a former leader passes on for its heir only while it reaches it', async () => {
+test('a former leader forwards requests to the transferee only while it is connected to it', async () => {
   await using sim = await Simulation.start({ seed: 2 });
   const old = sim.untilLeader();
   sim.run(1_000);
-  // A client that knows other ways, as a node that forwards does.
+  // A client that can connect to the leader directly, as a forwarding node can.
   const asker = new Asker(sim);
   const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
   sim.node(old).service.handle(encodeHello(hello), asker);
@@ -74,14 +78,14 @@ test('a former leader passes on for its heir only while it reaches it', async ()
   assert.equal(codeAt(asker, asker.send(old, put())), 'ERAFT_NOT_LEADER');
 });
 
-test('a committed write does not wait at a leader that makes way for its disk', async () => {
+test('a committed but unapplied write fails with an unknown outcome when the leader steps down for a full disk', async () => {
   await using sim = await Simulation.start({ seed: 3 });
   const asker = new Asker(sim);
   const old = sim.untilLeader();
   sim.run(1_000);
-  const machine = sim.process(old).storage?.machine ?? assert.fail('it is down');
+  const machine = sim.process(old).storage?.machine ?? assert.fail('the node is down');
   const { results, evaluate, evaluated } = machine;
-  machine.results = () => 0; // the apply thread is stuck at the disk
+  machine.results = () => 0; // Simulates an apply thread that is blocked on the disk.
   machine.evaluated = () => 0;
   machine.evaluate = (group, to) => evaluate.call(machine, group, to) && false;
   const write = asker.send(old, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));

@@ -1,4 +1,4 @@
-// Where shards live: they spread over the nodes, go where they are told, and leave nodes that leave.
+// Shard placement: balancing across nodes, manual moves, and draining nodes that are removed or replaced.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
@@ -12,23 +12,23 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
-/** As node `by` knows them. */
+/** Returns the shard descriptors that a node reports. */
 async function shardsOf(sim: Simulation, by: number): Promise<readonly ShardInfo[]> {
   return (await place(sim, by, { what: 'shards' })).shards;
 }
 
-/** Until every shard has `replicas` nodes, and none is on its way. */
+/** Waits until every shard has `replicas` voters and no learners, and returns the descriptors. */
 async function settled(sim: Simulation, by: number, replicas = 3): Promise<readonly ShardInfo[]> {
   for (let i = 0; i < 200; i++) {
     const shards = await shardsOf(sim, by);
     if (shards.every(({ nodes, learners }) => nodes.length === replicas && learners.length === 0)) return shards;
     const end = sim.time.now() + 100;
-    await until(sim, () => sim.time.now() >= end, 'some time');
+    await until(sim, () => sim.time.now() >= end, 'time to pass');
   }
-  throw new Error(`shards are still on their way: ${JSON.stringify(await shardsOf(sim, by))}`);
+  throw new Error(`shards are still moving: ${JSON.stringify(await shardsOf(sim, by))}`);
 }
 
-test('shards spread over five nodes; one that is moved goes there and stays, and is served all the while', async () => {
+test('shards are balanced over five nodes, and a moved shard is on the requested nodes and readable through any node', async () => {
   await using sim = await Simulation.start({ seed: 911, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -37,7 +37,7 @@ test('shards spread over five nodes; one that is moved goes there and stays, and
   const shards = await settled(sim, leader);
   assert.equal(shards.length, 4);
   const counts = sim.ids.map((id) => shards.filter(({ nodes }) => nodes.includes(id)).length);
-  assert.ok(Math.max(...counts) - Math.min(...counts) <= 1, `replicas of the nodes: ${counts}`);
+  assert.ok(Math.max(...counts) - Math.min(...counts) <= 1, `replicas per node: ${counts}`);
   const [first] = shards;
   assert.ok(first !== undefined);
   const to = [...sim.ids.filter((id) => !first.nodes.includes(id)), first.nodes[0] ?? 0];
@@ -46,11 +46,11 @@ test('shards spread over five nodes; one that is moved goes there and stays, and
   assert.deepEqual([...(there?.nodes ?? [])].sort(), [...to].sort());
   for (const id of sim.ids) {
     const answer = asker.ask(id, of(first.shard, readFrame(['a'])));
-    assert.deepEqual(answer.kind === 'values' && answer.values, ['of a'], `asked at ${id}: ${codeOf(answer)}`);
+    assert.deepEqual(answer.kind === 'values' && answer.values, ['of a'], `read through node ${id}: ${codeOf(answer)}`);
   }
 });
 
-test('a node that leaves gives its shards to others first', async () => {
+test('removing a node first moves its replicas to other nodes', async () => {
   await using sim = await Simulation.start({ seed: 912, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -58,12 +58,12 @@ test('a node that leaves gives its shards to others first', async () => {
   await settled(sim, leader);
   const leaver = sim.ids.find((id) => id !== leader) ?? 0;
   const request = asker.send(leader, membersFrame({ what: 'remove', id: leaver }, 60_000));
-  await until(sim, () => asker.answers.has(request), 'the node has left', 60_000);
+  await until(sim, () => asker.answers.has(request), 'the node to be removed', 60_000);
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'members');
   for (const { nodes, learners } of await shardsOf(sim, leader)) assert.ok(![...nodes, ...learners].includes(leaver));
 });
 
-test('a node that is not replaced, since that is refused, keeps its shards', async () => {
+test('when a replacement is rejected, the node keeps its replicas', async () => {
   await using sim = await Simulation.start({ seed: 916, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -72,12 +72,12 @@ test('a node that is not replaced, since that is refused, keeps its shards', asy
   const before = homes(await settled(sim, leader));
   const [id = 0, by = 0] = sim.ids.filter((other) => other !== leader);
   const request = asker.send(leader, membersFrame({ what: 'replace', id, by }, 60_000));
-  await until(sim, () => asker.answers.has(request), 'it is refused', 60_000);
+  await until(sim, () => asker.answers.has(request), 'the replacement to be rejected', 60_000);
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'ERAFT_BAD_REQUEST');
   assert.deepEqual(homes(await shardsOf(sim, leader)), before);
 });
 
-test('a shard that was moved to a node may live anywhere once that node is removed, also for the next leader', async () => {
+test('removing a node clears the placement overrides that name it, and they stay cleared after a leader change', async () => {
   await using sim = await Simulation.start({ seed: 917, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -86,7 +86,7 @@ test('a shard that was moved to a node may live anywhere once that node is remov
   const [leaver = 0, ...others] = sim.ids.filter((id) => id !== leader);
   await place(sim, leader, { what: 'move', shard, nodes: [leaver, ...others.slice(0, 1)] });
   const request = asker.send(leader, membersFrame({ what: 'remove', id: leaver }, 60_000));
-  await until(sim, () => asker.answers.has(request), 'the node has left', 60_000);
+  await until(sim, () => asker.answers.has(request), 'the node to be removed', 60_000);
   const pinOf = async (by: number): Promise<unknown> => {
     const found = (await settled(sim, by)).find((each) => each.shard === shard);
     return [found?.pinned, found?.wanted];
@@ -99,7 +99,7 @@ test('a shard that was moved to a node may live anywhere once that node is remov
   assert.deepEqual(await pinOf(next), [false, []]);
 });
 
-test('whoever moves a shard in vain is told what is in the way', async () => {
+test('a move that times out reports the unreachable node or the leaderless shard that blocks it', async () => {
   await using sim = await Simulation.start({ seed: 918, ids: [1, 2, 3, 4, 5] });
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('m') });
@@ -119,7 +119,7 @@ test('whoever moves a shard in vain is told what is in the way', async () => {
   );
 });
 
-test('of two who move a shard at the same time, the later one has it where it was told, and the earlier one hears of it', async () => {
+test('when two moves of one shard overlap, the later one takes effect and the earlier one fails', async () => {
   await using sim = await Simulation.start({ seed: 913, ids: [1, 2, 3, 4, 5] });
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('m') });
@@ -133,7 +133,7 @@ test('of two who move a shard at the same time, the later one has it where it wa
   await place(sim, leader, { what: 'move', shard, nodes: [3, 4, 5] });
   await earlier;
   const end = sim.time.now() + 2_000;
-  await until(sim, () => sim.time.now() >= end, 'some time');
+  await until(sim, () => sim.time.now() >= end, 'time to pass');
   const found = (await shardsOf(sim, leader)).find((each) => each.shard === shard);
   assert.deepEqual(
     [[...(found?.nodes ?? [])].sort(), found?.wanted],
@@ -144,7 +144,7 @@ test('of two who move a shard at the same time, the later one has it where it wa
   );
 });
 
-test('a node that is replaced gets no shards while the newcomer is not ready, however long that takes', async () => {
+test('a node that is being replaced receives no replicas while its replacement is down', async () => {
   await using sim = await Simulation.start({ seed: 913, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -164,14 +164,14 @@ test('a node that is replaced gets no shards while the newcomer is not ready, ho
     assert.ok(await isEmpty(), `after ${second} s`);
     await pass(sim, 1_000);
   }
-  assert.ok(!asker.answers.has(request), 'the newcomer is not ready yet');
+  assert.ok(!asker.answers.has(request), 'the replacement must wait for the new node');
   await sim.start(newcomer);
-  await until(sim, () => asker.answers.has(request), 'it is replaced', 30_000);
+  await until(sim, () => asker.answers.has(request), 'the replacement to finish', 30_000);
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'members');
   assert.ok(await isEmpty());
 });
 
-test('a node that was to leave, and stays since nobody waits for it any more, takes shards again', async () => {
+test('when a replacement times out, the drained node receives replicas again', async () => {
   await using sim = await Simulation.start({ seed: 914, ids: [1, 2, 3] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -185,13 +185,13 @@ test('a node that was to leave, and stays since nobody waits for it any more, ta
     (await shardsOf(sim, leader)).every(({ nodes }) => nodes.includes(leaver));
   await pass(sim, 15_000);
   assert.ok(!(await holds()));
-  await until(sim, () => asker.answers.has(request), 'it is too late');
+  await until(sim, () => asker.answers.has(request), 'the replacement to time out');
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'ERAFT_TIMEOUT');
   await pass(sim, 10_000);
   assert.ok(await holds());
 });
 
-test('a node with a shard that cannot move stays, and whoever would remove it is told which shard that is', async () => {
+test('removing a node with a shard that cannot move fails with an error that names the shard', async () => {
   await using sim = await Simulation.start({ seed: 915, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -202,7 +202,7 @@ test('a node with a shard that cannot move stays, and whoever would remove it is
   await sim.crash(lost);
   const answer = async (): Promise<string> => {
     const request = asker.send(leader, membersFrame({ what: 'remove', id: lost }, 10_000));
-    await until(sim, () => asker.answers.has(request), 'an answer');
+    await until(sim, () => asker.answers.has(request), 'a response');
     const found = asker.answers.get(request);
     return found?.kind === 'error' ? found.error.message : `${found?.kind}`;
   };
@@ -210,10 +210,10 @@ test('a node with a shard that cannot move stays, and whoever would remove it is
   assertMentions(refusal, shard, lost);
   assertGolden('removal of the only node of a shard', maskNumbers(refusal));
   const others = (await shardsOf(sim, leader)).filter((each) => each.shard !== shard);
-  for (const { nodes } of others) assert.ok(!nodes.includes(lost), 'the others have moved all the same');
+  for (const { nodes } of others) assert.ok(!nodes.includes(lost), 'the other shards must still have moved');
 });
 
-test('a node that has to be repaired is given no shard: it could not take it, and others would wait', async () => {
+test('a node under log repair is not assigned new replicas', async () => {
   await using sim = await Simulation.start({ seed: 977, ids: [1, 2, 3, 4] });
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('m') });
@@ -227,7 +227,7 @@ test('a node that has to be repaired is given no shard: it could not take it, an
   const damaged = lacking.find((id) => id !== leader) ?? 0;
   const facts = sim.process(leader).host?.peers.get(damaged);
   assert.ok(facts !== undefined);
-  facts.damaged = true; // as it says itself when its log was
+  facts.damaged = true; // Simulates the node's report that its log is corrupt.
   await place(sim, leader, { what: 'replicas', count: 4 });
   assert.deepEqual(
     (await homes()).map(({ length }) => length),

@@ -1,24 +1,24 @@
-// Groups with nothing to do rest: they send nothing, and are there when they are needed.
+// Quiescence: an idle group sends no messages, and becomes active again on a request or a node failure.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { base64, of, pass, place, until } from '../support/simulated/shards.js';
 import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
-test('a shard that nobody uses rests, answers at once when it is asked, and has another leader when its own is gone', async () => {
+test('an idle shard quiesces, unquiesces for a request, and elects a new leader when its leader crashes', async () => {
   await using sim = await Simulation.start({ seed: 921 });
   const asker = new Asker(sim);
   const first = sim.untilLeader();
   const { shards } = await place(sim, first, { what: 'split', key: base64('m') });
   assert.equal(shards.length, 2);
   const resting = (): number => sim.ids.filter((id) => sim.process(id).host?.resting === 2).length;
-  sim.until(() => resting() === 3, 'both shards rest everywhere');
+  sim.until(() => resting() === 3, 'both shards to quiesce on all nodes');
   const terms = (): unknown => sim.ids.map((id) => sim.process(id).host?.groups.map(({ node }) => node.term));
   const before = JSON.stringify(terms());
   sim.run(150_000);
-  assert.deepEqual([resting(), JSON.stringify(terms())], [3, before], 'minutes later');
+  assert.deepEqual([resting(), JSON.stringify(terms())], [3, before], 'the shards must stay quiesced, in the same terms');
   assert.equal(codeOf(asker.ask(first, of(3, putFrame([{ key: 'x', value: '1' }])))), 'written');
-  sim.until(() => resting() === 3, 'both shards rest again');
+  sim.until(() => resting() === 3, 'both shards to quiesce again');
   const leads =
     sim.ids.find((id) => sim.process(id).host?.groups.find((group) => group.id === 3)?.node.role === 'leader') ?? 0;
   await sim.crash(leads);
@@ -27,53 +27,53 @@ test('a shard that nobody uses rests, answers at once when it is asked, and has 
   assert.deepEqual(answer.kind === 'values' && answer.values, ['1']);
 });
 
-test('a shard that rests has another leader when its own is cut off, and that one confirms nothing any more', async () => {
+test('when the leader of a quiesced shard is partitioned, a new leader is elected and the old one serves no reads', async () => {
   await using sim = await Simulation.start({ seed: 922 });
   const asker = new Asker(sim);
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
-  sim.until(() => sim.ids.every((id) => sim.process(id).host?.resting === 2), 'both shards rest everywhere');
+  sim.until(() => sim.ids.every((id) => sim.process(id).host?.resting === 2), 'both shards to quiesce on all nodes');
   const leads = sim.ids.find((id) => groupAt(id)?.node.role === 'leader') ?? 0;
   const others = sim.ids.filter((id) => id !== leads);
   sim.hub.partition([leads], others);
-  sim.until(() => others.some((id) => groupAt(id)?.node.role === 'leader'), 'another one leads');
+  sim.until(() => others.some((id) => groupAt(id)?.node.role === 'leader'), 'a new leader');
   assert.equal(codeOf(asker.ask(others[0] ?? 0, of(3, putFrame([{ key: 'x', value: '2' }])))), 'written');
   const late = asker.ask(leads, of(3, readFrame(['x'], { deadlineMs: 1_000 })));
   assert.notEqual(late.kind, 'values');
 });
 
-test('a shard rests although its leader and a follower are on nodes that have nothing else to tell each other', async () => {
+test('a shard stays quiesced when the nodes of its leader and a follower exchange no other traffic', async () => {
   await using sim = await Simulation.start({ seed: 923 });
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
   const leadsFirst = (): number => sim.leader(sim.ids);
   const leads = (): number => sim.ids.find((id) => groupAt(id)?.node.role === 'leader') ?? 0;
-  await until(sim, () => leads() !== 0 && leads() !== leadsFirst(), 'another node leads shard 3');
+  await until(sim, () => leads() !== 0 && leads() !== leadsFirst(), 'a node other than the meta leader to lead shard 3');
   const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.resting === 2);
-  await until(sim, rests, 'both shards rest everywhere');
+  await until(sim, rests, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {
     sim.run(100);
     assert.ok(rests(), `after ${ms} ms`);
   }
 });
 
-test('a shard rests also where answers to heartbeats are always on their way', async () => {
+test('a shard quiesces even if latency is so high that heartbeat responses are always in flight', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   await place(sim, sim.untilLeader(), { what: 'split', key: base64('m') });
   sim.hub.weather = () => ({ delays: [120], inOrder: true });
   const asker = new Asker(sim);
   for (const key of ['a', 'x']) asker.ask(sim.untilLeader(), of(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
   const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.resting === 2);
-  await until(sim, rests, 'both shards rest everywhere');
+  await until(sim, rests, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {
     sim.run(100);
     assert.ok(rests(), `after ${ms} ms`);
   }
 });
 
-test('a full disk is logged once, however many shards notice it', async () => {
+test('a full disk is logged once per node, not once per shard', async () => {
   await using sim = await Simulation.start({ seed: 925 });
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('m') });

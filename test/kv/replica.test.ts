@@ -1,4 +1,4 @@
-// Replicas with the real clock, threads, files and sockets.
+// Tests of `KvNode` with the real clock, threads, files and sockets.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -49,7 +49,7 @@ function ask(node: ReplicaNode, frame: Uint8Array): Promise<Answer> {
   });
 }
 
-test('a store alone: leads at once, keeps what it acknowledged, and closes with an answer for everybody', () =>
+test('a standalone store becomes leader, responds to pending requests on close, and keeps its writes after a reopen', () =>
   withFolder(async (dir) => {
     const first = await ReplicaNode.open({ dir, storage });
     const states: string[] = [];
@@ -75,7 +75,7 @@ test('a store alone: leads at once, keeps what it acknowledged, and closes with 
     assert.ok(states.length === 0 || states.includes('leader'));
   }));
 
-test('an idle replica that must not keep the process alive does so while somebody waits for it to be ready', () =>
+test('a node with keepAlive: false keeps the process alive while a ready() call is pending', () =>
   withFolder(async (dir) => {
     const node = await ReplicaNode.open({
       dir,
@@ -88,7 +88,7 @@ test('an idle replica that must not keep the process alive does so while somebod
     await node.close();
   }));
 
-test('a folder is opened once, by the replica and the cluster that formatted it', () =>
+test('opening a data directory fails if it is in use, or with a different node id or cluster', () =>
   withFolder(async (dir) => {
     const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:1' };
     const options: ReplicaOptions = { dir, id: 1, peers, storage };
@@ -97,7 +97,8 @@ test('a folder is opened once, by the replica and the cluster that formatted it'
     await node.close();
     await assert.rejects(ReplicaNode.open({ ...options, id: 2 }), { code: 'ERAFT_DATA_MISMATCH' });
     await assert.rejects(ReplicaNode.open({ ...options, clusterName: 'other' }), { code: 'ERAFT_DATA_MISMATCH' });
-    // Without its peers it would lead alone, and what it accepts then would be lost among them.
+    // Without its peers the node would lead as a standalone store, and the writes that it accepted would be lost when
+    // it rejoined.
     await assert.rejects(
       ReplicaNode.open({ dir, storage }),
       goldenError('opened without its peers', 'ERAFT_DATA_MISMATCH', { mask: maskNumbers }),
@@ -105,7 +106,7 @@ test('a folder is opened once, by the replica and the cluster that formatted it'
     await (await ReplicaNode.open({ ...options, peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:2' } })).close();
   }));
 
-test('options that cannot be are refused before anything is touched', async () => {
+test('invalid options fail with ERAFT_CONFIG before the data directory is accessed', async () => {
   const bad: ReplicaOptions[] = [
     { dir: '/nowhere', id: 0 },
     { dir: '/nowhere', id: 1.5 },
@@ -125,7 +126,7 @@ test('options that cannot be are refused before anything is touched', async () =
   }
 });
 
-test('a replica that has joined does not begin a cluster of its own when its disk is emptied', () =>
+test('a joined node whose disk is wiped does not bootstrap its own cluster', () =>
   withFolder(async (dir) => {
     const [one, two] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
     await using first = await ReplicaNode.open({ dir: join(dir, '1'), peerListen: one, storage });
@@ -150,16 +151,16 @@ test('a replica that has joined does not begin a cluster of its own when its dis
       logger: { debug: log, info: log, warn: log, error: log },
     });
     const begun = again.ready().then(
-      () => 'begun', // as long as nobody refuses it
+      () => 'begun', // Reached only if no peer rejects the node.
       () => 'closed',
     );
     assert.equal(await Promise.race([refused, begun]), 'refused');
     assertGolden('called by a member that knows the old data directory', reason);
     await again.close();
-    assert.equal(await begun, 'closed', 'nobody waits for a replica that is closed');
+    assert.equal(await begun, 'closed', 'close() must reject a pending ready() call');
   }));
 
-test('a peer port in use: said, and the folder is free again', () =>
+test('when the peer port is in use, open fails with ERAFT_PORT_IN_USE and releases the data directory', () =>
   withFolder(async (dir) => {
     const taken = createServer().listen(0, '127.0.0.1');
     await once(taken, 'listening');
@@ -172,7 +173,7 @@ test('a peer port in use: said, and the folder is free again', () =>
     await (await ReplicaNode.open(options)).close();
   }));
 
-test('three replicas over TCP: any of them takes writes and reads; one that closes is missed by nobody', () =>
+test('three nodes over TCP all accept reads and writes, and a closing leader transfers leadership first', () =>
   withFolder(async (dir) => {
     const ports = await Promise.all([1, 2, 3].map(freePort));
     const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
@@ -207,7 +208,7 @@ test('three replicas over TCP: any of them takes writes and reads; one that clos
     assert.ok(one !== undefined);
     assert.ok(
       rest.some((node) => node.service.status().role === 'leader'),
-      'another one led before it closed',
+      'leadership must be transferred before close() returns',
     );
     assert.equal(codeOf(await ask(one, putFrame([{ key: 'after', value: '1' }]))), 'written');
     await Promise.all(rest.map((node) => node.close()));

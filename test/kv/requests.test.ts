@@ -1,3 +1,4 @@
+// Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/control-frames.js';
@@ -7,7 +8,7 @@ import { assertMentions } from '../support/messages.js';
 import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
-test('a follower forwards writes and reads, and names the leader once', async () => {
+test('a follower forwards writes and reads, and sends the leader hint only once', async () => {
   await using sim = await Simulation.start({ seed: 201 });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -21,14 +22,14 @@ test('a follower forwards writes and reads, and names the leader once', async ()
   assert.equal(sim.node(leader).metrics().proposalsInFlight, 0);
 });
 
-test('many writes of one turn are one record; their answers come in order', async () => {
+test('writes that arrive in one turn share one log entry, and their responses arrive in order', async () => {
   await using sim = await Simulation.start({ seed: 202 });
   const leader = sim.untilLeader();
   sim.run(1_000);
   const asker = new Asker(sim);
   const before = sim.node(leader).metrics();
   const requests = Array.from({ length: 50 }, (_, i) => asker.send(leader, putFrame([{ key: 'a', value: `${i}` }])));
-  sim.until(() => asker.answers.size === 50, 'the answers');
+  sim.until(() => asker.answers.size === 50, 'all responses');
   const after = sim.node(leader).metrics();
   assert.equal(after.proposals - before.proposals, 1);
   assert.equal(after.proposedCommands - before.proposedCommands, 50);
@@ -40,7 +41,7 @@ test('many writes of one turn are one record; their answers come in order', asyn
   );
 });
 
-test('stale reads answer anywhere; minRevision waits until this replica has it, or the deadline has passed', async () => {
+test('a stale read with minRevision waits until the follower has that revision, or times out', async () => {
   await using sim = await Simulation.start({ seed: 203 });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -55,7 +56,7 @@ test('stale reads answer anywhere; minRevision waits until this replica has it, 
   assert.equal(sim.node(follower).metrics().readsWaiting, 0);
 });
 
-test('without a leader: waits for one until the deadline, then says that nothing was done', async () => {
+test('without a leader, a write waits until its deadline, and is not applied if it times out', async () => {
   await using sim = new Simulation({ seed: 204 });
   await sim.start(1);
   const asker = new Asker(sim);
@@ -64,14 +65,14 @@ test('without a leader: waits for one until the deadline, then says that nothing
   const patient = asker.send(1, putFrame([{ key: 'a', value: '2' }], { deadlineMs: 60_000 }));
   await sim.start(2);
   await sim.start(3);
-  sim.until(() => asker.answers.has(patient), 'the patient one');
+  sim.until(() => asker.answers.has(patient), 'the response to the write with the long deadline');
   assert.equal(asker.answers.get(patient)?.kind, 'written');
   sim.run(1_000);
   const answer = asker.ask(sim.untilLeader(), readFrame(['a']));
-  assert.deepEqual(answer.kind === 'values' && answer.values, ['2'], 'the one that was refused was never done');
+  assert.deepEqual(answer.kind === 'values' && answer.values, ['2'], 'the rejected write must not be applied');
 });
 
-test('a write that was proposed and cannot commit in time has an unknown outcome', async () => {
+test('a proposed write that cannot commit before its deadline fails with ERAFT_TIMEOUT', async () => {
   await using sim = await Simulation.start({ seed: 205 });
   const leader = sim.untilLeader();
   const asker = new Asker(sim);
@@ -81,7 +82,7 @@ test('a write that was proposed and cannot commit in time has an unknown outcome
   assert.equal(codeOf(answer), 'ERAFT_TIMEOUT');
 });
 
-test('a forward that is lost with its connection: unknown for a write, again for a read', async () => {
+test('when the connection to the leader breaks, a forwarded write has an unknown outcome and a read is retryable', async () => {
   await using sim = await Simulation.start({ seed: 206 });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -94,7 +95,7 @@ test('a forward that is lost with its connection: unknown for a write, again for
   assert.deepEqual(codes, ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_UNAVAILABLE']);
 });
 
-test('limits refuse at the door, and what was refused leaves nothing behind', async () => {
+test('requests over a limit are rejected with ERAFT_OVERLOADED and consume no capacity', async () => {
   const limits = { proposalFramesMax: 3, readFramesMax: 2, waitingFramesMax: 2, forwardFramesMax: 2 };
   await using sim = await Simulation.start({ seed: 207, options: { limits } });
   const leader = sim.untilLeader();
@@ -113,14 +114,14 @@ test('limits refuse at the door, and what was refused leaves nothing behind', as
   assert.equal(sim.node(leader).metrics().rejected.ERAFT_OVERLOADED, 2);
 });
 
-test('an asker that goes before it is answered leaves nothing behind that others would wait for', async () => {
+test('a client that disconnects before its response releases its capacity for other clients', async () => {
   const limits = { readFramesMax: 1, waitingFramesMax: 1, forwardFramesMax: 1 };
   await using sim = await Simulation.start({ seed: 210, options: { limits } });
   const leader = sim.untilLeader();
   const asker = new Asker(sim);
   const { revision } = asker.ask(leader, putFrame([{ key: 'a', value: '1' }])) as { revision: number };
   const askAndGo = (frame: Uint8Array): void => {
-    const from = { alive: true, reply: () => assert.fail('nobody is there') };
+    const from = { alive: true, reply: () => assert.fail('sent a response to a disconnected client') };
     sim.node(leader).service.handle(frame, from);
     from.alive = false;
   };
@@ -130,7 +131,7 @@ test('an asker that goes before it is answered leaves nothing behind that others
     scan: encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.none, ...range }),
     'stale scan': encodeScanRequest({ linearizable: false, minRevision: 0, snapshot: SNAPSHOT.none, ...range }),
     read: readFrame(['a']),
-    'read of what is not applied': readFrame(['a'], { stale: true, minRevision: revision + 1_000 }),
+    'read of an unapplied revision': readFrame(['a'], { stale: true, minRevision: revision + 1_000 }),
     write: putFrame([{ key: 'b', value: '1' }]),
   };
   for (const [what, frame] of Object.entries(frames)) {
@@ -139,7 +140,7 @@ test('an asker that goes before it is answered leaves nothing behind that others
     assert.equal(codeOf(asker.ask(leader, readFrame(['a']))), 'values', what);
   }
   sim.hub.partition(...sim.ids.map((id) => [id]));
-  sim.run(3_000); // it has stepped down, and a request waits for a leader to be known
+  sim.run(3_000); // The leader steps down, so the next request waits for a new leader.
   askAndGo(readFrame(['a'], { deadlineMs: 500 }));
   sim.run(1_000);
   sim.hub.heal();
@@ -149,7 +150,7 @@ test('an asker that goes before it is answered leaves nothing behind that others
   }
 });
 
-test('bad frames are answered, each with what is wrong; good ones beside them are served', async () => {
+test('each malformed frame gets the matching error code, and valid requests are still served', async () => {
   await using sim = await Simulation.start({ seed: 208, ids: [1] });
   sim.untilLeader();
   const asker = new Asker(sim);
@@ -188,7 +189,7 @@ test('bad frames are answered, each with what is wrong; good ones beside them ar
   ]);
 });
 
-test('a scan is forwarded, and goes on over the view that the leader has pinned', async () => {
+test('a follower forwards a scan, and a scan of an unknown read snapshot fails with ERAFT_SNAPSHOT_LOST', async () => {
   await using sim = await Simulation.start({ seed: 209 });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -213,7 +214,7 @@ test('a scan is forwarded, and goes on over the view that the leader has pinned'
   assert.equal(codeOf(lost), 'ERAFT_SNAPSHOT_LOST');
 });
 
-test('the status of the cluster names every replica; those that do not answer are marked', async () => {
+test('the cluster status lists every node, and marks a crashed node as unreachable', async () => {
   await using sim = await Simulation.start({ seed: 210 });
   const leader = sim.untilLeader();
   const down = sim.ids.find((id) => id !== leader) ?? 0;

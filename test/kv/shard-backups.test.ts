@@ -1,4 +1,4 @@
-// Backups of a store with several shards, while these split and move, and while nodes go away.
+// Backups of a cluster with several shards, during splits, moves and node failures.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
@@ -17,12 +17,12 @@ import { ask, backup } from './backups.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const KEYS = [...'abcdefghijklmnopqrst'];
-/** Three of them make a part of a backup, as nothing in them comes again. */
+/** Returns an incompressible value for `key`. About three such values fill one part of a backup. */
 const textOf = (key: string): string =>
   Array.from({ length: 2_000 }, (_, i) => createHash('sha512').update(`${key}${i}`).digest('base64')).join('');
 
-/** Five nodes with four shards, one of which the node `by` has no replica of. */
-async function begun(seed: number): Promise<{ sim: Simulation; leader: number; by: number; far: ShardInfo }> {
+/** Starts five nodes with four shards. Also returns a node, `backupNode`, that has no replica of `remoteShard`. */
+async function startShardedCluster(seed: number): Promise<{ sim: Simulation; leader: number; by: number; far: ShardInfo }> {
   const sim = await Simulation.start({ seed, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -40,7 +40,7 @@ async function begun(seed: number): Promise<{ sim: Simulation; leader: number; b
       if (sim.node(by).service.status().shardsHeld === held) return { sim, leader, by, far };
     }
     const end = sim.time.now() + 100;
-    await until(sim, () => sim.time.now() >= end, 'some time');
+    await until(sim, () => sim.time.now() >= end, 'time to pass');
   }
 }
 
@@ -53,12 +53,12 @@ function check(bytes: Buffer | string): void {
   );
 }
 
-test('a backup has each key once while shards split and move', async () => {
-  const { sim, leader, by, far } = await begun(321);
+test('a backup taken while shards split and move contains each key exactly once', async () => {
+  const { sim, leader, by, far } = await startShardedCluster(321);
   await using _ = sim;
   const [from = 0, ...others] = far.nodes;
   const changes = [
-    () => place(sim, leader, { what: 'split', key: base64('c') }), // behind what was read, or in it
+    () => place(sim, leader, { what: 'split', key: base64('c') }), // In or just after the range already read.
     () => place(sim, leader, { what: 'split', key: base64('h') }),
     () => place(sim, leader, { what: 'split', key: base64('r') }),
     () => place(sim, leader, { what: 'move', shard: far.shard, nodes: [by, ...others] }),
@@ -70,7 +70,7 @@ test('a backup has each key once while shards split and move', async () => {
   assert.deepEqual([changes.length, from === by], [0, false]);
 });
 
-test('a replica that has not heard of a split makes no backup of the keys that have left', async () => {
+test('a backup from a node that missed a split has the current values of the keys that moved', async () => {
   await using sim = await Simulation.start({ seed: 323 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -84,15 +84,15 @@ test('a replica that has not heard of a split makes no backup of the keys that h
   const { shards } = await place(sim, leader, { what: 'split', key: base64('t') });
   const newest = shards.at(-1)?.shard ?? 0;
   assert.equal(codeOf(asker.ask(leader, of(newest, putFrame([{ key: 'x', value: 'after' }])))), 'written');
-  assert.equal(held(), known, 'it has not heard of it');
+  assert.equal(held(), known, 'the node must have missed the split');
   sim.hub.partition();
   const bytes = await backup(sim, behind, 1);
   assert.ok(bytes instanceof Buffer, String(bytes));
   assert.equal(entriesOf(bytes).get('x')?.value, 'after');
 });
 
-test('a node that sends a shard is cut off: the backup fails, and the next one is whole', async () => {
-  const { sim, by } = await begun(322);
+test('a partition while a remote shard is transferred fails the backup, and the next backup is complete', async () => {
+  const { sim, by } = await startShardedCluster(322);
   await using _ = sim;
   let isCut = false;
   const broken = await backup(sim, by, 1, async (parts) => {
@@ -106,8 +106,8 @@ test('a node that sends a shard is cut off: the backup fails, and the next one i
   check(await backup(sim, by, 2));
 });
 
-test('a backup that has to wait names the shard', async () => {
-  const { sim, by, far } = await begun(325); // others may have no majority, either
+test('a backup that times out on a shard without a quorum names the shard in its error', async () => {
+  const { sim, by, far } = await startShardedCluster(325); // Other shards may lose their quorum too.
   await using _ = sim;
   for (const id of far.nodes.slice(0, 2)) await sim.crash(id);
   for (let number = 0; ; number++) {

@@ -1,4 +1,5 @@
-// Five replicas, a log that is cut early, crashes and partitions at random: whatever was acknowledged is everywhere at the end.
+// Five nodes with aggressive log compaction, under random crashes and partitions. At the end, every node must have
+// every acknowledged write.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -8,7 +9,10 @@ const MiB = 1024 * 1024;
 const BIG = 'x'.repeat(600_000);
 const IDS = [1, 2, 3, 4, 5];
 
-/** Bad weather: one replica at a time is down, or some are cut off; the log is soon longer than its limit. */
+/**
+ * Writes large values, which soon exceed the log limit, while it crashes one node at a time and partitions minorities.
+ * Returns the number of snapshots that nodes had installed when they were crashed.
+ */
 async function storm(sim: Simulation, asker: Asker, acknowledged: Map<string, string>): Promise<number> {
   let down = 0;
   let installed = 0;
@@ -20,7 +24,7 @@ async function storm(sim: Simulation, asker: Asker, acknowledged: Map<string, st
       sim.run(20 + 60 * sim.random());
       const answer = asker.answers.get(request);
       if (answer?.kind === 'written') acknowledged.set(key, `${i}`);
-      else acknowledged.delete(key); // in doubt
+      else acknowledged.delete(key); // The outcome is unknown.
     } else sim.run(200);
     const dice = sim.random();
     if (dice < 0.05) {
@@ -43,7 +47,7 @@ async function storm(sim: Simulation, asker: Asker, acknowledged: Map<string, st
 }
 
 for (const seed of [402]) {
-  test(`a log that is cut early, crashes and partitions: nothing acknowledged is lost; seed ${seed}`, async () => {
+  test(`no acknowledged write is lost under aggressive log compaction, crashes and partitions; seed ${seed}`, async () => {
     const limits = { maxLogBytes: 4 * MiB, trailingLogBytes: 1 * MiB, snapshotBytesPerSecondMax: 16 * MiB };
     const storage = { segmentBytes: 16 * MiB, flushLogBytes: 4 * MiB };
     await using sim = await Simulation.start({ seed, ids: IDS, options: { limits, storage } });
@@ -57,15 +61,15 @@ for (const seed of [402]) {
       'written',
     );
     const goal = sim.node(leader).service.status().commitIndex;
-    sim.until(() => IDS.every((id) => sim.node(id).service.status().appliedIndex >= goal), 'all to catch up', 60_000);
+    sim.until(() => IDS.every((id) => sim.node(id).service.status().appliedIndex >= goal), 'all nodes to catch up', 60_000);
     for (const id of IDS) {
       installed += sim.node(id).metrics().snapshotsInstalled;
       const keys = [...acknowledged.keys(), 'last'];
       const answer = asker.ask(id, readFrame(keys, { stale: true }));
       assert.equal(answer.kind, 'values');
       const found = answer.kind === 'values' ? answer.values.map((value) => value?.split('-')[0]) : [];
-      assert.deepEqual(found, [...acknowledged.values(), 'word'], `replica ${id}`);
+      assert.deepEqual(found, [...acknowledged.values(), 'word'], `node ${id}`);
     }
-    assert.ok(installed > 0, 'no snapshot was needed');
+    assert.ok(installed > 0, 'no snapshot was installed, so the test did not cover snapshots');
   });
 }

@@ -1,4 +1,5 @@
-// Compaction and snapshots through whole replicas: the shipped core, host and service on the shipped engine, in virtual time.
+// Log compaction and snapshots on whole nodes: the production Raft core, multi-Raft layer, service and storage engine,
+// in virtual time.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
@@ -8,7 +9,7 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 const MiB = 1024 * 1024;
 const BIG = 'x'.repeat(400_000);
 
-/** The log is cut early: a member that is away for a moment needs a snapshot. */
+/** Small log limits, so that a follower that is down only briefly needs a snapshot. */
 const SMALL: Partial<ReplicaOptions> = {
   limits: { maxLogBytes: 4 * MiB, trailingLogBytes: 1 * MiB },
   storage: { segmentBytes: 16 * MiB, flushLogBytes: 4 * MiB },
@@ -25,21 +26,21 @@ function values(asker: Asker, from: number, keys: string[], stale = false): (str
   return answer.kind === 'values' ? answer.values.map((v) => v?.slice(0, 8)) : [];
 }
 
-/** Writes until the leader's log no longer holds the first `beyond` entries. */
+/** Writes until the leader has compacted its log past `index`. Returns the number of the last write. */
 function outrun(sim: Simulation, asker: Asker, leader: number, beyond: number): number {
   for (let i = 0; i < 500; i++) {
     write(asker, leader, `k${i % 7}`, `${i}-${BIG}`);
     sim.run(20);
     if (status(sim, leader).firstIndex > beyond) return i;
   }
-  assert.fail(`the log was never cut\n${sim.describe()}`);
+  assert.fail(`the log was never compacted\n${sim.describe()}`);
 }
 
 const caughtUp = (sim: Simulation, id: number, leader: number): void =>
-  sim.until(() => status(sim, id).appliedIndex === status(sim, leader).commitIndex, `${id} to catch up`, 60_000);
+  sim.until(() => status(sim, id).appliedIndex === status(sim, leader).commitIndex, `node ${id} to catch up`, 60_000);
 
-describe('a member that was away for longer than the log is kept', () => {
-  test('gets a snapshot and then the log; what was deleted meanwhile is gone', async () => {
+describe('a follower that was down while the log was compacted', () => {
+  test('catches up from a snapshot and the log, and drops the keys that were deleted while it was down', async () => {
     await using sim = await Simulation.start({ seed: 201, options: SMALL });
     const asker = new Asker(sim);
     const leader = sim.untilLeader();
@@ -64,14 +65,14 @@ describe('a member that was away for longer than the log is kept', () => {
     await sim.start(away);
     caughtUp(sim, away, leader);
     assert.deepEqual(values(asker, away, ['deleted', 'kept', 'after'], true), [undefined, 'all alon', 'wards']);
-    // It leads with what it got.
+    // The installed state must also be correct after a leader change.
     await sim.crash(leader);
     sim.untilLeader(sim.ids.filter((id) => id !== leader));
     assert.deepEqual(values(asker, away, ['deleted', 'after']), [undefined, 'wards']);
   });
 
   for (const who of ['receiver', 'sender'] as const) {
-    test(`the transfer goes on where it broke when the ${who} is started anew in the middle`, async () => {
+    test(`resumes the snapshot transfer where it stopped when the ${who} restarts`, async () => {
       const limits = { ...SMALL.limits, snapshotBytesPerSecondMax: 8 * MiB };
       await using sim = await Simulation.start({ seed: 202, options: { ...SMALL, limits } });
       const asker = new Asker(sim);
@@ -83,26 +84,26 @@ describe('a member that was away for longer than the log is kept', () => {
       for (let i = 0; i < 20; i++) write(asker, leader, `random${i}`, noise(sim));
       sim.run(1_000);
       await sim.start(away);
-      sim.until(() => sim.node(away).metrics().snapshotReceivedBytes > 4 * MiB, 'some of it');
+      sim.until(() => sim.node(away).metrics().snapshotReceivedBytes > 4 * MiB, 'part of the snapshot to arrive');
       const victim = who === 'receiver' ? away : leader;
       const { snapshotReceivedBytes } = sim.node(away).metrics();
       await sim.process(victim).stop();
       await sim.start(victim);
-      // The same leader, which alone has that snapshot.
+      // Pause the third node so that the same leader is elected: only it has this snapshot.
       for (const id of sim.ids) if (id !== leader && id !== away) sim.process(id).clock?.pause();
-      sim.until(() => status(sim, leader).role === 'leader', 'it to lead again', 60_000);
+      sim.until(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
       for (const id of sim.ids) sim.process(id).clock?.resume();
       caughtUp(sim, away, sim.untilLeader());
       const { snapshotReceivedBytes: rest, snapshotsInstalled } = sim.node(away).metrics();
       const whole = status(sim, leader).snapshotBytes;
       assert.equal(snapshotsInstalled, 1);
       const all = who === 'receiver' ? snapshotReceivedBytes + rest : rest;
-      assert.ok(all < whole + 2.5 * MiB, `${all} bytes came of ${whole}`);
+      assert.ok(all < whole + 2.5 * MiB, `received ${all} bytes for a snapshot of ${whole} bytes`);
     });
   }
 
   for (const seed of [211, 212]) {
-    test(`crashes of sender and receiver at any moment end in one state; seed ${seed}`, async () => {
+    test(`catches up although sender and receiver crash at random times; seed ${seed}`, async () => {
       const limits = { ...SMALL.limits, snapshotBytesPerSecondMax: 8 * MiB };
       await using sim = await Simulation.start({ seed, options: { ...SMALL, limits } });
       const asker = new Asker(sim);
@@ -128,7 +129,7 @@ describe('a member that was away for longer than the log is kept', () => {
   }
 });
 
-test('while a snapshot is installed, stale reads are answered from the old state, and others are passed on', async () => {
+test('while a follower installs a snapshot, it serves stale reads from the old state and forwards other requests', async () => {
   await using sim = await Simulation.start({ seed: 221, options: SMALL });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -144,7 +145,7 @@ test('while a snapshot is installed, stale reads are answered from the old state
   sim.until(() => status(sim, away).installing, 'the installation to begin', 30_000);
   sim.process(away).stalled = true;
   assert.deepEqual(values(asker, away, ['kept'], true), ['all alon']);
-  assert.deepEqual(values(asker, away, ['kept']), ['since th'], 'the leader answers');
+  assert.deepEqual(values(asker, away, ['kept']), ['since th'], 'the leader must serve the linearizable read');
   write(asker, away, 'through', 'the leader');
   sim.process(away).stalled = false;
   caughtUp(sim, away, leader);
@@ -152,7 +153,7 @@ test('while a snapshot is installed, stale reads are answered from the old state
   assert.deepEqual(values(asker, away, ['kept', 'through'], true), ['since th', 'the lead']);
 });
 
-test('with a member away for ever, the log stays below its limit, and the data folder is bounded', async () => {
+test('while a follower stays down, the log size on the leader stays bounded by maxLogBytes', async () => {
   const limits = { maxLogBytes: 16 * MiB, trailingLogBytes: 2 * MiB };
   await using sim = await Simulation.start({ seed: 231, options: { ...SMALL, limits } });
   const asker = new Asker(sim);
@@ -166,13 +167,13 @@ test('with a member away for ever, the log stays below its limit, and the data f
     most = Math.max(most, sim.node(leader).metrics().logBytes);
   }
   assert.ok(status(sim, leader).firstIndex > 150, sim.describe());
-  // Files are cut as wholes, and one is kept ready.
+  // The WAL is deleted in whole segments, and one more segment is preallocated.
   assert.ok(most <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${most / MiB} MiB of log`);
   await sim.start(away);
   caughtUp(sim, away, leader);
 });
 
-test('without a limit the log is kept for a member, however long it is away', async () => {
+test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, which needs no snapshot', async () => {
   const limits = { maxLogBytes: -1, trailingLogBytes: 1 * MiB };
   await using sim = await Simulation.start({ seed: 232, options: { ...SMALL, limits } });
   const asker = new Asker(sim);
@@ -195,7 +196,7 @@ function noise(sim: Simulation): string {
   return text;
 }
 
-test('a snapshot that knows more than the commit index on disk is believed after a crash', async () => {
+test('after a crash, the commit index is restored from a snapshot that is ahead of the persisted commit index', async () => {
   await using sim = await Simulation.start({ seed: 215 });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
@@ -209,5 +210,5 @@ test('a snapshot that knows more than the commit index on disk is believed after
   assert.equal(made, status(sim, leader).commitIndex);
   for (const id of sim.ids) await sim.crash(id);
   await sim.start(leader);
-  assert.equal(status(sim, leader).commitIndex, made, 'nobody else tells it');
+  assert.equal(status(sim, leader).commitIndex, made, 'the commit index must come from the snapshot, because no peer is running');
 });

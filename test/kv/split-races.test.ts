@@ -1,4 +1,4 @@
-// Splits and moves that meet at the worst moment. Each is named after what would go wrong; the invariants of the simulator look on.
+// Races between splits and moves. The simulator checks its invariants throughout each test.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeGroupConf } from '../../ts/proto/group-conf.js';
@@ -9,7 +9,10 @@ import { join } from '../support/simulated/members.js';
 import { base64, groupAt, holdApply, of, pass, place, until } from '../support/simulated/shards.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
-/** That node makes groups by splits, and its host does not hear of them until the end is called. */
+/**
+ * Hides the child shards that a node's storage creates from its multi-Raft layer, until the returned function is
+ * called.
+ */
 function holdBirths(sim: Simulation, at: number): () => void {
   const { storage } = sim.process(at);
   assert.ok(storage !== null);
@@ -21,7 +24,10 @@ function holdBirths(sim: Simulation, at: number): () => void {
   };
 }
 
-/** Whatever comes to that node comes after a split was applied, and before the turn that tells its host. Until the end is called. */
+/**
+ * Makes every peer frame reach a node after its storage has applied a split, but before the turn in which the
+ * multi-Raft layer learns of the split. Lasts until the returned function is called.
+ */
 function comeBeforeBirths(sim: Simulation, at: number): () => void {
   const { storage, events } = sim.process(at);
   assert.ok(storage !== null && events !== null);
@@ -40,7 +46,7 @@ function comeBeforeBirths(sim: Simulation, at: number): () => void {
   };
 }
 
-/** Three nodes with shards 2, up to t, and 3. Returns who leads, and the others. */
+/** Splits a three-node cluster at `t` into shards 2 and 3. Returns the leader, followed by the two other nodes. */
 async function sharded(sim: Simulation): Promise<readonly [number, number, number]> {
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('t') });
@@ -49,19 +55,19 @@ async function sharded(sim: Simulation): Promise<readonly [number, number, numbe
   return [leader, one, two];
 }
 
-/** All nodes answer for this key of a shard. */
+/** Asserts that `key` of `shard` can be written and read through every node. */
 async function isServed(sim: Simulation, shard: number, key: string): Promise<void> {
   const asker = new Asker(sim);
   for (const id of sim.ids) {
     const written = asker.send(id, of(shard, putFrame([{ key, value: `by ${id}` }], { deadlineMs: 10_000 })));
-    await until(sim, () => asker.answers.has(written), `an answer of shard ${shard} to ${id}`);
+    await until(sim, () => asker.answers.has(written), `a response from shard ${shard} through node ${id}`);
     assert.equal(codeOf(asker.answers.get(written) ?? { kind: 'other', frame: 0 }), 'written');
     const read = asker.ask(id, of(shard, readFrame([key])));
     assert.deepEqual(read.kind === 'values' && read.values, [`by ${id}`]);
   }
 }
 
-test('a node that applies a split late keeps the replica that it gets by it', async () => {
+test('when a child shard moves off and back onto a node that applies the split late, both shards stay available', async () => {
   await using sim = await Simulation.start({ seed: 921 });
   const [leader, other, late] = await sharded(sim);
   const release = holdApply(sim, late, 2);
@@ -77,7 +83,7 @@ test('a node that applies a split late keeps the replica that it gets by it', as
   await isServed(sim, 2, 'a');
 });
 
-test('a node that is many splits behind makes up for all of them at once, though each brings the next one', async () => {
+test('a node that is 30 chained splits behind catches up without waiting for heartbeats', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   const [leader, , late] = await sharded(sim);
   const release = holdApply(sim, late, 2);
@@ -86,22 +92,22 @@ test('a node that is many splits behind makes up for all of them at once, though
   const count = (id: number): number => sim.process(id).host?.groups.length ?? 0;
   assert.ok(count(late) < count(leader) - keys.length / 2);
   release();
-  await until(sim, () => count(late) === count(leader), 'all shards, and no heartbeat waited for', 1_000);
+  await until(sim, () => count(late) === count(leader), 'the lagging node to create all shards', 1_000);
 });
 
-test('a node that still leaves a shard is not called to a part of it, which a late split may yet bring', async () => {
+test('a node that is still removing a parent shard does not create a replica of its child', async () => {
   await using sim = await Simulation.start({ seed: 926 });
   const [leader, other, late] = await sharded(sim);
   const { storage } = sim.process(late);
   assert.ok(storage !== null);
   const remove = storage.remove.bind(storage);
   const removals: Parameters<typeof remove>[] = [];
-  storage.remove = (...removal) => removals.push(removal); // as on a full disk
+  storage.remove = (...removal) => removals.push(removal); // Stall removals, as a full disk would.
   const release = holdApply(sim, late, 2);
   await place(sim, leader, { what: 'split', key: base64('g') });
   await place(sim, leader, { what: 'move', shard: 4, nodes: [leader, other] });
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
-  await until(sim, () => removals.length > 0, 'the replica of shard 2 goes');
+  await until(sim, () => removals.length > 0, 'the removal of the replica of shard 2 to start');
   const moved = place(sim, leader, { what: 'move', shard: 4, nodes: [leader, other, late] });
   await pass(sim, 2_000);
   assert.equal(groupAt(sim, late, 4), undefined);
@@ -112,7 +118,7 @@ test('a node that still leaves a shard is not called to a part of it, which a la
   await isServed(sim, 4, 'h');
 });
 
-test('a newcomer that is called to a shard first applies the split that made it', async () => {
+test('a shard can move to a joining node that has not yet applied the split that created the shard', async () => {
   await using sim = await Simulation.start({ seed: 922 });
   const asker = new Asker(sim);
   const [leader] = await sharded(sim);
@@ -125,30 +131,30 @@ test('a newcomer that is called to a shard first applies the split that made it'
   await isServed(sim, 2, 'a');
 });
 
-test('members stay as they are until a new shard has a majority', async () => {
+test('the membership of a parent shard does not change until its child shard has a quorum', async () => {
   await using sim = await Simulation.start({ seed: 923 });
   const [leader, ...others] = await sharded(sim);
   const releases = others.map((id) => holdApply(sim, id, 2));
   const group = groupAt(sim, leader, 2);
   assert.ok(group !== undefined);
   const split = place(sim, leader, { what: 'split', key: base64('g') });
-  await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the new shard at the leader');
+  await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the leader to create the child shard');
   const { confIndex } = group;
   sim.process(leader).host?.order({ what: 'place', group: 2, nodes: [leader], conf: confIndex });
   await pass(sim, 2_000);
-  assert.equal(group.confIndex, confIndex, 'members change before the new shard has a majority');
+  assert.equal(group.confIndex, confIndex, 'the membership changed before the child shard had a quorum');
   for (const release of releases) release();
   await split;
   await isServed(sim, 4, 'h');
 });
 
-test('a new shard has a leader at once, though others apply the split a moment later', async () => {
+test('a child shard elects a leader in its first term, even if the followers apply the split slightly later', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   const [leader, ...others] = await sharded(sim);
   const releases = others.map((id) => holdApply(sim, id, 2));
   const term = groupAt(sim, leader, 2)?.node.term ?? 0;
   const split = place(sim, leader, { what: 'split', key: base64('g') });
-  await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the new shard at the leader');
+  await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the leader to create the child shard');
   await pass(sim, 50);
   for (const release of releases) release();
   await pass(sim, 100);
@@ -156,7 +162,7 @@ test('a new shard has a leader at once, though others apply the split a moment l
   await split;
 });
 
-test('a late order undoes nothing that a later one has done', async () => {
+test('a placement command for an outdated configuration is ignored', async () => {
   await using sim = await Simulation.start({ seed: 925 });
   const [leader, other] = await sharded(sim);
   const before = groupAt(sim, leader, 2)?.confIndex ?? 0;
@@ -168,7 +174,7 @@ test('a late order undoes nothing that a later one has done', async () => {
   assert.equal(groupAt(sim, leader, 2)?.confIndex, after);
 });
 
-test('a leader that has moved away, and loses its power before it has gone, does not come back under its id', async () => {
+test('a removed leader that loses power before it deletes its replica tombstones the replica after the restart', async () => {
   await using sim = await Simulation.start({ seed: 926 });
   const [leader, other, mover] = await sharded(sim);
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
@@ -176,12 +182,12 @@ test('a leader that has moved away, and loses its power before it has gone, does
   const id = groupAt(sim, mover, 2)?.node.id ?? 0;
   assert.ok(id > 2 ** 32);
   sim.process(leader).host?.order({ what: 'lead', group: 2, node: mover });
-  await until(sim, () => groupAt(sim, mover, 2)?.node.role === 'leader', 'another leader');
+  await until(sim, () => groupAt(sim, mover, 2)?.node.role === 'leader', 'the leadership transfer');
   const storage = sim.process(mover).storage;
   assert.ok(storage !== null);
-  storage.remove = () => undefined; // it is slow, and then the power fails
+  storage.remove = () => undefined; // The removal does not finish before the crash.
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
-  await until(sim, () => groupAt(sim, mover, 2) === undefined, 'its end');
+  await until(sim, () => groupAt(sim, mover, 2) === undefined, 'the replica to be removed');
   await pass(sim, 100);
   await sim.crash(mover);
   await sim.start(mover);
@@ -190,14 +196,14 @@ test('a leader that has moved away, and loses its power before it has gone, does
       .process(mover)
       .storage?.removed()
       .find(({ group }) => group === 2)?.replica ?? 0;
-  await until(sim, () => removed() >= id, `the end of replica ${id}, and of all before it`);
+  await until(sim, () => removed() >= id, `a tombstone for replica ${id} and all earlier ones`);
 });
 
-test('a shard that has hardly begun outlives a loss of power everywhere', async () => {
+test('a write to a newly created child shard survives a power failure of all nodes', async () => {
   await using sim = await Simulation.start({ seed: 927 });
   const [leader] = await sharded(sim);
   void place(sim, leader, { what: 'split', key: base64('g') }).catch(() => undefined);
-  await until(sim, () => groupAt(sim, leader, 4)?.node.role === 'leader', 'a leader of the new shard');
+  await until(sim, () => groupAt(sim, leader, 4)?.node.role === 'leader', 'the child shard to elect a leader');
   const asker = new Asker(sim);
   assert.equal(codeOf(asker.ask(leader, of(4, putFrame([{ key: 'h', value: 'kept' }])))), 'written');
   for (const id of sim.ids) await sim.crash(id);
@@ -208,7 +214,7 @@ test('a shard that has hardly begun outlives a loss of power everywhere', async 
   assert.deepEqual(read.kind === 'values' ? read.values : read, ['kept']);
 });
 
-test('a node that is called for a shard that a split has just made there keeps what it has', async () => {
+test('a request to create a replica that a split has just created in storage leaves that replica intact', async () => {
   await using sim = await Simulation.start({ seed: 933 });
   const [leader, , late] = await sharded(sim);
   const tell = holdBirths(sim, late);
@@ -218,7 +224,7 @@ test('a node that is called for a shard that a split has just made there keeps w
   await isServed(sim, 4, 'h');
 });
 
-test('a node that is called for a part of a shard that a split has just made there does not give it up', async () => {
+test('a request to create a replica for part of a newly split shard does not replace the replica from the split', async () => {
   await using sim = await Simulation.start({ seed: 935 });
   const [leader, , late] = await sharded(sim);
   const tell = comeBeforeBirths(sim, late);
@@ -226,17 +232,17 @@ test('a node that is called for a part of a shard that a split has just made the
   await place(sim, leader, { what: 'split', key: base64('j') });
   await pass(sim, 500);
   tell();
-  await until(sim, () => groupAt(sim, late, 5) !== undefined, 'the part');
-  assert.equal(groupAt(sim, late, 5)?.node.id, late, 'the first replica there, not one in its place');
+  await until(sim, () => groupAt(sim, late, 5) !== undefined, 'the replica of shard 5');
+  assert.equal(groupAt(sim, late, 5)?.node.id, late, 'the node must have the replica from the split, not a replacement');
   await isServed(sim, 5, 'k');
 });
 
-test('a leader whose shard moves away has another one lead before it goes, though its disk is slow', async () => {
+test('a leader with a slow disk transfers leadership before its replica is removed by a move', async () => {
   await using sim = await Simulation.start({ seed: 927, ids: [1, 2, 3, 4, 5] });
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('t') });
   const leader = (): number | undefined => sim.ids.find((id) => groupAt(sim, id, 3)?.node.role === 'leader');
-  await until(sim, () => sim.ids.filter((id) => groupAt(sim, id, 3) !== undefined).length === 3, 'three copies');
+  await until(sim, () => sim.ids.filter((id) => groupAt(sim, id, 3) !== undefined).length === 3, 'three replicas');
   await until(sim, () => leader() !== undefined, 'a leader');
   const before = leader() ?? 0;
   const { storage } = sim.process(before);
@@ -246,31 +252,32 @@ test('a leader whose shard moves away has another one lead before it goes, thoug
   let { durable } = poll();
   storage.poll = () => {
     const progress = poll();
-    if (!hasLeft()) durable = progress.durable; // the record that leaves it out is on every disk but its own
+    // The entry that removes the leader is durable on every disk except the leader's.
+    if (!hasLeft()) durable = progress.durable;
     return Object.assign(progress, { durable });
   };
   const nodes = sim.ids.filter((id) => id !== before).slice(0, 3);
   const moved = place(sim, first, { what: 'move', shard: 3, nodes });
   const isOut = (id: number): boolean => groupAt(sim, id, 3)?.conf.members.has(before) === false;
-  await until(sim, () => nodes.every(isOut), 'the new members');
+  await until(sim, () => nodes.every(isOut), 'the new members to apply the change');
   await pass(sim, 150);
-  assert.equal(groupAt(sim, before, 3)?.node.role, 'leader', 'it was sent away, and nobody leads');
+  assert.equal(groupAt(sim, before, 3)?.node.role, 'leader', 'the leader was removed before it transferred leadership');
   storage.poll = poll;
-  await until(sim, () => nodes.includes(leader() ?? 0), 'another leader, without an election timeout', 100);
+  await until(sim, () => nodes.includes(leader() ?? 0), 'a new leader, without an election timeout', 100);
   await moved;
 });
 
-test('a replica that was away when its shard moved goes when it is back', async () => {
+test('a replica that was down when a move removed it is deleted after its node restarts', async () => {
   await using sim = await Simulation.start({ seed: 928 });
   const [leader, other, away] = await sharded(sim);
   await sim.crash(away);
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
   await sim.start(away);
   assert.ok(groupAt(sim, away, 2) !== undefined);
-  await until(sim, () => groupAt(sim, away, 2) === undefined, 'its end');
+  await until(sim, () => groupAt(sim, away, 2) === undefined, 'the replica to be removed');
 });
 
-test('a late summons does not bring a removed replica back', async () => {
+test('a delayed request to create a replica does not recreate a removed replica', async () => {
   await using sim = await Simulation.start({ seed: 929 });
   const [leader, other, former] = await sharded(sim);
   const group = groupAt(sim, former, 2);
@@ -279,7 +286,7 @@ test('a late summons does not bring a removed replica back', async () => {
   const { id: replica } = group.node;
   const { confIndex: index } = group;
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
-  await until(sim, () => sim.process(former).storage?.removed().length === 1, 'its end');
+  await until(sim, () => sim.process(former).storage?.removed().length === 1, 'the replica to be removed');
   await pass(sim, 100);
   for (const votes of [true, false]) {
     const [frame] = encodeGroupWords([{ what: 'summons', group: 2, replica, votes, index, conf, start: '' }]);
@@ -291,7 +298,7 @@ test('a late summons does not bring a removed replica back', async () => {
   }
 });
 
-test('a replica that was away when its shard moved to others altogether goes when it is back', async () => {
+test('a replica that was down while its shard moved to entirely new nodes is deleted after its node restarts', async () => {
   await using sim = await Simulation.start({ seed: 934, ids: [1, 2, 3, 4, 5, 6] });
   const [leader] = await sharded(sim);
   const shard = async () => (await place(sim, leader, { what: 'shards' })).shards[0];
@@ -303,5 +310,5 @@ test('a replica that was away when its shard moved to others altogether goes whe
   await place(sim, leader, { what: 'move', shard: 2, nodes: others });
   await sim.start(away);
   assert.ok(groupAt(sim, away, 2) !== undefined);
-  await until(sim, () => groupAt(sim, away, 2) === undefined, 'its end');
+  await until(sim, () => groupAt(sim, away, 2) === undefined, 'the replica to be removed');
 });

@@ -1,4 +1,4 @@
-// Those who do not read their answers, and those who forget their scans: they wait, others do not.
+// Backpressure: a client that does not read its responses or that abandons its scans must not block other clients.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -10,12 +10,15 @@ import { Asker, Simulation } from '../support/simulated/simulation.js';
 
 const NONE = new Uint8Array(0);
 
-/** One client, as the service sees it. */
+/** A client connection with a controllable send capacity. */
 class Client {
   alive = true;
-  /** There is room for it while less than this is unread. */
+  /** The connection has no send capacity once this many response bytes are unread. */
   patience = Number.POSITIVE_INFINITY;
-  /** Others have left no room, but it has read everything. */
+  /**
+   * Simulates a connection that has read everything, but can take only small responses because other connections have
+   * used up the response memory.
+   */
   squeezed = false;
   readonly answers: string[] = [];
   bytes = 0;
@@ -51,12 +54,12 @@ class Client {
   }
 
   async answered(count = this.#request): Promise<readonly string[]> {
-    this.#sim.until(() => this.answers.length >= count, 'the answers');
+    this.#sim.until(() => this.answers.length >= count, 'the responses');
     return this.answers;
   }
 }
 
-test('large answers come in pieces; who does not read them waits, and holds up nobody', async () => {
+test('a client that does not read large responses is throttled, and other clients are not blocked', async () => {
   await using sim = await Simulation.start({ seed: 301 });
   const leader = sim.untilLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
@@ -75,7 +78,7 @@ test('large answers come in pieces; who does not read them waits, and holds up n
   assert.equal(sim.node(leader).metrics().readsWaiting, 0);
 });
 
-test('small answers do not wait for room that others have taken', async () => {
+test('when response memory is exhausted, small responses are still sent and large ones wait', async () => {
   await using sim = await Simulation.start({ seed: 308 });
   const leader = sim.untilLeader();
   const puts = [
@@ -96,7 +99,7 @@ test('small answers do not wait for room that others have taken', async () => {
   assert.ok(client.bytes > LIMITS.valueBytesMax);
 });
 
-test('small answers do not wait behind large ones, nor because the last one was large', async () => {
+test('small responses are not delayed by a blocked or an earlier large response', async () => {
   await using sim = await Simulation.start({ seed: 309 });
   const leader = sim.untilLeader();
   const puts = [
@@ -113,14 +116,14 @@ test('small answers do not wait behind large ones, nor because the last one was 
   assert.equal((await client.answered(11)).length, 11);
 });
 
-test('where only small answers have room, no others come by way of the read threads', async () => {
+test('when only small responses fit, large responses from the read threads wait too', async () => {
   await using sim = await Simulation.start({ seed: 310 });
   const leader = sim.untilLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
   const client = new Client(sim, leader);
   client.squeezed = true;
-  const keys = Array.from({ length: 9 }, () => 'large'); // more than is read at once
+  const keys = Array.from({ length: 9 }, () => 'large'); // Too many keys for a synchronous read.
   for (let n = 0; n < 10; n += 1) client.send(readFrame(keys));
   sim.run(1_000);
   assert.equal(client.bytes, 0);
@@ -129,7 +132,7 @@ test('where only small answers have room, no others come by way of the read thre
   assert.deepEqual(new Set(await client.answered()), new Set(['values']));
 });
 
-test('what waits for a reader that has gone is forgotten, and what waits too long is told', async () => {
+test('a read blocked by backpressure times out at its deadline, and is dropped if its client disconnects', async () => {
   await using sim = await Simulation.start({ seed: 302 });
   const leader = sim.untilLeader();
   const slow = new Client(sim, leader);
@@ -144,7 +147,7 @@ test('what waits for a reader that has gone is forgotten, and what waits too lon
   assert.equal(sim.node(leader).metrics().readsWaiting, 0);
 });
 
-test('who waits by its own doing takes no places of others', async () => {
+test('reads blocked by their own backpressure or minRevision do not use the read slots of other clients', async () => {
   await using sim = await Simulation.start({ seed: 305, options: { limits: { readFramesMax: 4 } } });
   const leader = sim.untilLeader();
   const modest = new Client(sim, leader);
@@ -157,14 +160,14 @@ test('who waits by its own doing takes no places of others', async () => {
     }
     modest.send(readFrame(['a']));
     assert.equal((await modest.answered()).at(-1), 'values');
-    assert.deepEqual(selfish.answers, ['ERAFT_OVERLOADED']); // what it holds is bounded all the same
+    assert.deepEqual(selfish.answers, ['ERAFT_OVERLOADED']); // Its blocked reads are still limited.
     selfish.alive = false;
     sim.run(100);
     assert.equal(sim.node(leader).metrics().readsWaiting, 0);
   }
 });
 
-test('a read does not wait behind the scans of others, nor a scan behind all those of another client', async () => {
+test('a client with 500 queued scans does not starve the reads and scans of other clients', async () => {
   await using sim = await Simulation.start({ seed: 306 });
   const leader = sim.untilLeader();
   const scan = encodeScanRequest({
@@ -177,11 +180,11 @@ test('a read does not wait behind the scans of others, nor a scan behind all tho
   scanner.send(scan);
   await reader.answered();
   await scanner.answered();
-  assert.ok(greedy.answers.length < 100, `${greedy.answers.length} scans came first`);
+  assert.ok(greedy.answers.length < 100, `${greedy.answers.length} scans were served first`);
   assert.equal((await greedy.answered()).length, 500);
 });
 
-test('reads that wait for a majority share what they hold', async () => {
+test('reads that wait for a quorum share a bounded number of ReadIndex rounds', async () => {
   await using sim = await Simulation.start({ seed: 304 });
   const leader = sim.untilLeader();
   sim.run(1_000);
@@ -198,7 +201,7 @@ test('reads that wait for a majority share what they hold', async () => {
   assert.equal((await client.answered()).length, 300);
 });
 
-test('views that a leader holds for clients of others end when it leads no longer', async () => {
+test('a leader that steps down releases the read snapshots of forwarded scans', async () => {
   await using sim = await Simulation.start({ seed: 307, options: { storage: { viewsMax: 4 } } });
   const leader = sim.untilLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
@@ -210,10 +213,10 @@ test('views that a leader holds for clients of others end when it leads no longe
   distant.send(encodeScanRequest({ linearizable: true, ...open }));
   distant.send(encodeScanRequest({ linearizable: true, ...open }));
   assert.deepEqual(await distant.answered(), ['page', 'page']);
-  distant.send(encodeScanRequest({ linearizable: true, ...open })); // its page comes when somebody else leads
+  distant.send(encodeScanRequest({ linearizable: true, ...open })); // This page arrives after the leader change.
   sim.process(leader).raft?.handOver();
   sim.process(leader).host?.wake();
-  sim.until(() => ![0, leader].includes(sim.leader()), 'another leader');
+  sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   await distant.answered();
   distant.alive = false;
   sim.run(1_000);
@@ -225,7 +228,7 @@ test('views that a leader holds for clients of others end when it leads no longe
 });
 
 for (const place of ['leader', 'follower'] as const) {
-  test(`views end with their client, and leave places for others, at a ${place}`, async () => {
+  test(`read snapshots opened through a ${place} are limited per client, and released when the client disconnects`, async () => {
     await using sim = await Simulation.start({ seed: 303, options: { storage: { viewsMax: 4 } } });
     const leader = sim.untilLeader();
     const to = place === 'leader' ? leader : (sim.ids.find((id) => id !== leader) ?? 0);
@@ -240,7 +243,7 @@ for (const place of ['leader', 'follower'] as const) {
     const other = new Client(sim, to);
     other.send(open);
     assert.deepEqual(await other.answered(), ['page']);
-    sim.run(60_000); // nobody uses them, but their clients live
+    sim.run(60_000); // The read snapshots are idle, but their clients are still connected.
     for (const client of [forgetful, other]) {
       client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: client.view, ...range }));
       assert.equal((await client.answered()).at(-1), 'page');
@@ -254,7 +257,7 @@ for (const place of ['leader', 'follower'] as const) {
   });
 }
 
-test('large answers for the clients of another node wait for the network, and none is lost', async () => {
+test('large forwarded responses are throttled by the peer connection, and none is lost', async () => {
   await using sim = await Simulation.start({ seed: 311 });
   const leader = sim.untilLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);

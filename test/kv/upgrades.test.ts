@@ -1,4 +1,5 @@
-// Replicas of two neighbouring versions in one cluster: when the feature level rises, and who has no place any more then.
+// Rolling upgrades between two consecutive versions: when the feature level rises, and which nodes are rejected
+// afterwards.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Build, highestOf, infoOf } from '../../ts/base/feature-level.js';
@@ -16,7 +17,7 @@ const OLD = highestOf(BUILD.levels).number;
 const NEW = OLD + 1;
 const NEXT: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW, since: '99.0.0' }] };
 
-/** In force, as far as this replica knows. */
+/** Returns the active feature level, as a node knows it. */
 function level(sim: Simulation, id = sim.untilLeader()): number {
   return sim.process(id).host?.membership.conf.level.number ?? 0;
 }
@@ -27,7 +28,7 @@ async function restart(sim: Simulation, id: number, build: Build): Promise<void>
   await sim.start(id);
 }
 
-test('the level rises when the last replica is upgraded, and one may go back until then', async () => {
+test('the feature level rises when the last node is upgraded, and a node can be downgraded until then', async () => {
   await using sim = await Simulation.start({ seed: 601 });
   const asker = new Asker(sim);
   const write = (): void =>
@@ -46,9 +47,9 @@ test('the level rises when the last replica is upgraded, and one may go back unt
   }
   await sim.crash(2);
   sim.run(3_000);
-  assert.equal(level(sim), OLD, 'one of an older version is away');
+  assert.equal(level(sim), OLD, 'the level must not rise while a node with the old version is down');
   await restart(sim, 2, NEXT);
-  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the level to rise');
+  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
   for (const id of sim.ids) {
     const said = sim.process(id).log.filter((line) => line.includes(`"featureLevel":${NEW}`));
     assert.equal(said.length, 1, said.join('\n'));
@@ -56,7 +57,7 @@ test('the level rises when the last replica is upgraded, and one may go back unt
   write();
 });
 
-test('an older version is refused then: with its folder, as a newcomer, and by the others', async () => {
+test('after the feature level rises, the old version is rejected at startup, when it joins, and by its peers', async () => {
   await using sim = await Simulation.start({ seed: 602 });
   const asker = new Asker(sim);
   sim.untilLeader();
@@ -64,7 +65,7 @@ test('an older version is refused then: with its folder, as a newcomer, and by t
   await sim.crash(1);
   sim.process(1).copyFolder();
   for (const id of sim.ids) await restart(sim, id, NEXT);
-  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the level to rise');
+  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
 
   const refused = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), refused);
@@ -73,7 +74,7 @@ test('an older version is refused then: with its folder, as a newcomer, and by t
   assert.ok(answer.kind === 'error');
   assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
-  // A copy of its folder from before does not know the level. The others do.
+  // An older copy of the data directory does not record the new level, so the peers must reject the node.
   sim.process(1).putBack();
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
@@ -82,10 +83,10 @@ test('an older version is refused then: with its folder, as a newcomer, and by t
     assert.match(`${trouble.code} ${trouble.why}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT);
-  sim.until(() => level(sim, 1) === NEW, 'it to learn the level');
+  sim.until(() => level(sim, 1) === NEW, 'node 1 to learn the feature level');
 });
 
-test('a version that needs a higher level than the one in force is refused as well', async () => {
+test('a version that requires a higher feature level than the active one is rejected', async () => {
   await using sim = await Simulation.start({ seed: 603 });
   sim.untilLeader();
   sim.run(1_000);
@@ -99,7 +100,7 @@ test('a version that needs a higher level than the one in force is refused as we
   assert.equal(codeOf(answer), 'ERAFT_VERSION');
 });
 
-test('a learner of the old version holds the level back until it is upgraded or removed', async () => {
+test('a learner with the old version holds back the feature level until it is upgraded or removed', async () => {
   await using sim = await Simulation.start({ seed: 604 });
   const asker = new Asker(sim);
   const learners = [await join(sim, asker), await join(sim, asker)];
@@ -110,11 +111,11 @@ test('a learner of the old version holds the level back until it is upgraded or 
   sim.run(3_000);
   assert.equal(level(sim), OLD);
   change(sim, asker, { what: 'remove', id: learners[1] ?? 0 });
-  sim.until(() => level(sim) === NEW, 'the level to rise');
+  sim.until(() => level(sim) === NEW, 'the feature level to rise');
 });
 
 for (let seed = 611; seed < 619; seed++) {
-  test(`one of the old version joins while the last replica is upgraded: it is refused, or the level waits; seed ${seed}`, async () => {
+  test(`when an old node joins during the last upgrade, it is rejected or the feature level does not rise; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const asker = new Asker(sim);
     for (const id of [1, 2]) await restart(sim, id, NEXT);
@@ -132,10 +133,11 @@ for (let seed = 611; seed < 619; seed++) {
 }
 
 for (let seed = 621; seed < 627; seed++) {
-  test(`replicas go back and forth between versions under crashes: none is in a level that it does not know; seed ${seed}`, async () => {
+  test(`under random upgrades, downgrades and crashes, no node runs at an unsupported feature level; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c'].map((name) => new MarkClient(sim, name));
-    // Who came back as an older version at the very moment ends the connection on which it gets the record, and is then refused.
+    // A node that is downgraded just as the level rises closes the connection on which it receives that entry, and its
+    // peers then reject it. This protocol error is expected.
     const { onGarbage } = sim.hub;
     sim.hub.onGarbage = (from, to, error) => {
       const asksForUpgrade = String(error).includes(NEXT.version);
@@ -147,7 +149,7 @@ for (let seed = 621; seed < 627; seed++) {
         for (const client of clients) client.step();
         for (const id of sim.ids) {
           const { host, build } = sim.process(id);
-          if (host !== null) assert.ok(host.group.level.number <= highestOf(build.levels).number, `replica ${id}`);
+          if (host !== null) assert.ok(host.group.level.number <= highestOf(build.levels).number, `node ${id}`);
         }
       }
     };
@@ -165,7 +167,7 @@ for (let seed = 621; seed < 627; seed++) {
       work(Math.floor(60 * sim.random()));
     }
     for (const id of sim.ids) await restart(sim, id, NEXT);
-    sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the level to rise');
+    sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
     work(50);
     const final = clients[0]?.asker.ask(sim.untilLeader(), readFrame(['log']));
     assert.ok(final?.kind === 'values');

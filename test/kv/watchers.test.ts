@@ -1,4 +1,4 @@
-// Who is woken by which change, against a plain search.
+// Matching of changes to watchers, checked against a linear search.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
@@ -22,7 +22,7 @@ const REQUEST = {
   waits: true,
 };
 
-/** Puts of keys of one byte; the position of each is its index. */
+/** Encodes a change page of puts to one-byte keys. The position of each change is its index in `keys`. */
 function pageOf(keys: readonly number[], from: number, to: number): Buffer {
   const changes = keys
     .slice(from, to)
@@ -32,7 +32,7 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
   return Buffer.from(b.asUint8Array());
 }
 
-test('each watcher is woken at the first change that it wants, in whichever order pages are walked', () => {
+test('each watcher is woken at its first matching change, for any order of pages', () => {
   const key = fc.integer({ min: 240, max: 255 });
   const place = fc.nat(CHANGES);
   const asking = fc.array(fc.tuple(key, fc.option(key), place), { minLength: 30 });
@@ -62,7 +62,7 @@ test('each watcher is woken at the first change that it wants, in whichever orde
 const mayHave = (stems: Stems, key: string): boolean =>
   stems.mayHave(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
 
-test('stems rule out no key that a range has, whoever else has come and gone', () => {
+test('the prefix filter never rules out a key in a watched range after other ranges are added and deleted', () => {
   const text = fc.string({ unit: fc.constantFrom('\0', '\x01', '\xfe', '\xff'), maxLength: 3 });
   const range = fc.record({ first: text, end: text.map((end) => end || BEHIND_ALL), id: fc.nat() });
   const keepsKey = fc.property(range, range, text, (stays, goes, key) => {
@@ -75,7 +75,7 @@ test('stems rule out no key that a range has, whoever else has come and gone', (
   fc.assert(keepsKey, { numRuns: 10_000 });
 });
 
-test('keys between ten thousand prefixes need no search', () => {
+test('with 10,000 watched prefixes, the prefix filter rules out almost all keys between them', () => {
   const stems = new Stems();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
   for (const id of ids) stems.add({ first: `user/${id}/`, end: `user/${id}0`, id });

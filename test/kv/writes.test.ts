@@ -1,4 +1,4 @@
-// What waiters are told, matched by index and term.
+// Matching of apply results to pending writes, by index and term.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -16,7 +16,7 @@ import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
 import { codeOf, readAnswer } from '../support/simulated/frames.js';
 
-/** Results as the storage writes them: one record at (index, term) with one opaque batch. */
+/** Encodes results in the storage engine's format: one entry at (`index`, `term`) with one opaque batch. */
 function results(index: number, term: number, batch: Uint8Array): Buffer {
   const padded = Math.ceil(batch.length / 8) * 8;
   const bytes = Buffer.alloc(32 + 8 + padded);
@@ -74,7 +74,7 @@ function setUp(): {
   return { writes, answers, apply, propose };
 }
 
-test('a result goes to whom its index and term belong to', () => {
+test('a result is delivered to the pending write with the same index and term', () => {
   const { answers, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
@@ -84,7 +84,7 @@ test('a result goes to whom its index and term belong to', () => {
   assert.deepEqual(answers, ['five', 'six']);
 });
 
-test("another term at the same index is somebody else's entry: its result is nobody's here", () => {
+test('a result with a different term at the same index fails the pending write with an unknown outcome', () => {
   const { answers, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
@@ -92,7 +92,7 @@ test("another term at the same index is somebody else's entry: its result is nob
   assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN']);
 });
 
-test('leadership is lost: what was proposed under it is in doubt; what the same term still leads is kept', () => {
+test('on a leadership change, writes from earlier terms get an unknown outcome and writes from the current term are kept', () => {
   const { writes, answers, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 3);
@@ -104,12 +104,12 @@ test('leadership is lost: what was proposed under it is in doubt; what the same 
   assert.equal(writes.waits, false);
 });
 
-test('results are asked for behind a run that the apply thread still works on, and only where somebody waits', () => {
+test('results are requested only for index ranges with a pending write, even while an earlier range is executing', () => {
   const { writes, propose } = setUp();
   assert.equal(writes.wantsResults(3, 9), false);
   propose(5, 2);
   propose(8, 2);
-  assert.equal(writes.wantsResults(3, 5), true); // handed over, and not answered while this is asked:
+  assert.equal(writes.wantsResults(3, 5), true); // This range is still executing during the checks below.
   assert.equal(writes.wantsResults(5, 7), false);
   assert.equal(writes.wantsResults(7, 9), true);
   assert.equal(writes.wantsResults(8, 12), false);

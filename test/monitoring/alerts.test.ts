@@ -1,4 +1,4 @@
-// The alert rules, judged by promtool. prometheus.ts shows that a real cluster has the series which they name.
+// Tests the alert rules with promtool. prometheus.ts checks that a real cluster exports the series that the rules use.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
@@ -8,12 +8,12 @@ import { ROOT, readText } from '../support/sources.js';
 
 const CASES = 'test/monitoring/alerts.test.yml';
 
-test('each alert fires when it should, and not before', () => {
+test('each alert fires when its condition holds, and not earlier', () => {
   const ran = spawnSync('promtool', ['test', 'rules', CASES], { cwd: ROOT, encoding: 'utf8' });
   assert.equal(ran.status, 0, `${ran.error ?? ran.stdout + ran.stderr}`);
 });
 
-test('each alert has such a case, and a remedy whose commands and options exist', () => {
+test('each alert has a test case, and a remedy whose commands and options exist', () => {
   for (const { alert, labels, annotations } of parse(readText('deploy/prometheus/alerts.yml')).groups[0].rules) {
     assert.ok(readText(CASES).includes(`alertname="${alert}"`), alert);
     assert.match(labels.severity, /^(critical|warning)$/);

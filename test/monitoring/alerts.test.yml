@@ -1,9 +1,11 @@
-# promtool test rules test/monitoring/alerts.test.yml
-# Each alert is silent at first, and then fires for the node "bad" alone. One value is one minute.
+# Run with: promtool test rules test/monitoring/alerts.test.yml
+#
+# Each case checks that the alert does not fire at first, and later fires only for the instance "bad". Each value in a
+# series covers one minute.
 rule_files: [../../deploy/prometheus/alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: "EraftUnreachable: the last node goes, too"
+  - name: "EraftUnreachable: fires when the last node goes down"
     interval: 1m
     input_series:
       - { series: 'up{job="eraft", instance="bad"}', values: "0x60" }
@@ -16,7 +18,7 @@ tests:
         eval_time: 13m
         exp_samples: [{ labels: "{}", value: 1 }]
 
-  - name: "EraftUnreachable: all targets vanish"
+  - name: "EraftUnreachable: fires when all targets disappear"
     interval: 1m
     input_series:
       - { series: 'up{job="eraft", instance="bad"}', values: "1x5 stale" }
@@ -29,7 +31,7 @@ tests:
         eval_time: 9m
         exp_samples: [{ labels: "{}", value: 1 }]
 
-  - name: "EraftNodeDown: a restart is no outage"
+  - name: "EraftNodeDown: fires for an outage, but not for a restart"
     interval: 1m
     input_series:
       - { series: 'up{job="eraft", instance="bad"}', values: "1 0x60" }
@@ -42,7 +44,7 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftNoLeader: an election is no outage"
+  - name: "EraftNoLeader: fires when there is no leader, but not for a short election"
     interval: 1m
     input_series:
       - { series: 'eraft_leader_id{job="eraft", instance="bad"}', values: "1 0x60" }
@@ -55,7 +57,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftShardWithoutLeader: an election is no outage"
+  - name: "EraftShardWithoutLeader: fires for a leaderless shard, but not for a short election"
     interval: 1m
     input_series:
       - { series: 'eraft_shards_leaderless{job="eraft", instance="bad"}', values: "0 2x60" }
@@ -68,7 +70,7 @@ tests:
         eval_time: 3m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftNodeTakesNoPart: a follower is well"
+  - name: "EraftNodeTakesNoPart: fires for a failed node, but not for a follower"
     interval: 1m
     input_series:
       - { series: 'eraft_role{job="eraft", instance="bad", role="failed"}', values: "0 1x60" }
@@ -83,7 +85,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftPeerUnreachable: a peer may restart"
+  - name: "EraftPeerUnreachable: fires for a lasting disconnect, but not for a peer's restart"
     interval: 1m
     input_series:
       - { series: 'eraft_peer_connected{job="eraft", instance="bad", peer="2"}', values: "0x60" }
@@ -96,7 +98,7 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftLeaderChangesOften: restarting all nodes of 100 shards is not often"
+  - name: "EraftLeaderChangesOften: fires for constant changes, but not for a rolling restart with 100 shards"
     interval: 1m
     input_series:
       - { series: 'eraft_leader_changes_total{job="eraft", instance="bad"}', values: "0+1x60" }
@@ -111,7 +113,7 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftNodeBehind: a new node has time to catch up"
+  - name: "EraftNodeBehind: fires after 30 minutes, so a new node has time to catch up"
     interval: 1m
     input_series:
       - { series: 'eraft_shards_behind{job="eraft", instance="bad"}', values: "1x60" }
@@ -124,7 +126,7 @@ tests:
         eval_time: 30m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftDiskFull: a moment with room ends nothing"
+  - name: "EraftDiskFull: keeps firing when space is free only briefly"
     interval: 1m
     input_series:
       - { series: 'eraft_disk_full{job="eraft", instance="bad"}', values: "0 1 0 1" }
@@ -137,7 +139,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftDiskFillsUp: a compaction may take space for a while"
+  - name: "EraftDiskFillsUp: fires for lasting low space, but not during a compaction"
     interval: 1m
     input_series:
       - { series: 'eraft_disk_available_bytes{job="eraft", instance="bad"}', values: "14x20" }
@@ -152,7 +154,7 @@ tests:
         eval_time: 10m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftDiskStalled: a sync under way is no stall"
+  - name: "EraftDiskStalled: fires for a stalled fsync, but not for one that is in progress"
     interval: 1m
     input_series:
       - { series: 'eraft_log_sync_pending_seconds{job="eraft", instance="bad"}', values: "0 45" }
@@ -165,7 +167,7 @@ tests:
         eval_time: 1m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftDiskSlow: one slow sync of 1000 is borne"
+  - name: "EraftDiskSlow: fires for many slow fsyncs, but not for one in 1000"
     interval: 1m
     input_series:
       - { series: 'eraft_log_sync_duration_seconds_bucket{job="eraft", instance="bad", le="0.01"}', values: "0+90x60" }
@@ -191,7 +193,7 @@ tests:
         eval_time: 12m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftLogDamaged: it is told at once"
+  - name: "EraftLogDamaged: fires immediately"
     interval: 1m
     input_series:
       - { series: 'eraft_log_damaged{job="eraft", instance="bad"}', values: "0 1" }
@@ -204,7 +206,7 @@ tests:
         eval_time: 1m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftStoreStalled: a single stall is borne"
+  - name: "EraftStoreStalled: fires for repeated stalls, but not for a single one"
     interval: 1m
     input_series:
       - { series: 'eraft_store_stalled{job="eraft", instance="bad"}', values: "0x9 1 1 0 1 1 0 1 1 0 1 1" }
@@ -217,7 +219,7 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftWritesSlow: one slow write of 1000 is borne"
+  - name: "EraftWritesSlow: fires for many slow writes, but not for one in 1000"
     interval: 1m
     input_series:
       - { series: 'eraft_commit_duration_seconds_bucket{job="eraft", instance="bad", le="0.01"}', values: "0+90x60" }
@@ -234,7 +236,7 @@ tests:
         eval_time: 12m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftOverloaded: a single burst is borne"
+  - name: "EraftOverloaded: fires for sustained rejections, but not for a single burst"
     interval: 1m
     input_series:
       - {
@@ -253,7 +255,7 @@ tests:
         eval_time: 12m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftFileDescriptorsLow: other programs are not ours to judge"
+  - name: "EraftFileDescriptorsLow: fires only for eraft processes"
     interval: 1m
     input_series:
       - { series: 'process_open_fds{job="eraft", instance="bad"}', values: "760x9" }
@@ -269,7 +271,7 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftCertificateExpiresSoon: 14 days before"
+  - name: "EraftCertificateExpiresSoon: fires 14 days before expiry"
     interval: 1m
     input_series:
       - { series: 'eraft_tls_certificate_expiry_timestamp_seconds{job="eraft", instance="bad"}', values: "1209690x9" }
@@ -282,7 +284,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftCertificateExpires: 2 days before"
+  - name: "EraftCertificateExpires: fires 2 days before expiry"
     interval: 1m
     input_series:
       - { series: 'eraft_tls_certificate_expiry_timestamp_seconds{job="eraft", instance="bad"}', values: "172890x9" }
@@ -295,7 +297,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftCertificateNotTaken: files may be replaced one by one"
+  - name: "EraftCertificateNotTaken: fires for a lasting reload failure, but not while files are replaced"
     interval: 1m
     input_series:
       - { series: 'eraft_tls_reload_failed{job="eraft", instance="bad"}', values: "1x9" }
@@ -308,7 +310,7 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftVersionsDiffer: an upgrade may take hours"
+  - name: "EraftVersionsDiffer: fires only after 6 hours, so an upgrade has time to finish"
     interval: 1m
     input_series:
       - { series: 'eraft_build_info{job="eraft", instance="a", version="1.0.0"}', values: "1x400" }
@@ -321,7 +323,7 @@ tests:
         eval_time: 360m
         exp_samples: [{ labels: "{}", value: 1 }]
 
-  - name: "EraftLogLinesLost: old losses are over"
+  - name: "EraftLogLinesLost: fires for new losses, but not for old ones"
     interval: 1m
     input_series:
       - { series: 'eraft_log_lines_dropped_total{job="eraft", instance="bad"}', values: "0 0 5" }

@@ -1,4 +1,4 @@
-// Spans, as the SDK of OpenTelemetry exports them.
+// Tests the tracing spans, as the OpenTelemetry SDK exports them.
 import assert from 'node:assert/strict';
 import { createHook } from 'node:async_hooks';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -21,7 +21,7 @@ import { until } from '../support/until.js';
 const exporter = new InMemorySpanExporter();
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
 
-/** Runs `work` in a new trace. @returns the id of its first span */
+/** Runs `work` in a new trace, and returns the id of its root span. */
 function within(work: () => Promise<unknown>): Promise<string> {
   return trace.getTracer('test').startActiveSpan('caller', async (span) => {
     await work();
@@ -32,7 +32,7 @@ function within(work: () => Promise<unknown>): Promise<string> {
 
 const folder = mkdtempSync(join(tmpdir(), 'eraft-spans-'));
 const store = await Store.open({ dir: join(folder, 'store'), timeoutMs: 60_000 });
-// A span that is active while the server begins must not become the parent of its requests.
+// A span that is active while the server starts must not become the parent of the server's requests.
 const serving = await trace
   .getTracer('test')
   .startActiveSpan('start', () => store.serve({ listen: '127.0.0.1:0', redis: '127.0.0.1:0', server: 'ws' }));
@@ -55,7 +55,7 @@ for (const [name, kv, kind] of [
   ['Client', client, SpanKind.CLIENT],
   ['Store', store, SpanKind.INTERNAL],
 ] as const) {
-  test(`${name}: calls that share a batch keep their own parents`, async (t) => {
+  test(`${name}: calls that share a batch keep their own parent spans`, async (t) => {
     await kv.put('session', 'is open');
     const spans = listen(t, { keys: true });
     const before = (await store.metrics()).proposedBatches;
@@ -77,7 +77,7 @@ for (const [name, kv, kind] of [
   });
 }
 
-test('each method is one span, without key or value', async (t) => {
+test('each method call creates one span, which by default contains no key or value', async (t) => {
   const spans = listen(t);
   const kv = client.as('utf8', 'utf8');
   const key = 'secret';
@@ -122,7 +122,7 @@ test('each method is one span, without key or value', async (t) => {
   );
 });
 
-test('wrong arguments reject as they do without spans', async (t) => {
+test('a call with invalid arguments still rejects with a TypeError, which its span records', async (t) => {
   const spans = listen(t, { keys: true });
   await assert.rejects(client.get(7 as never), TypeError);
   await assert.rejects(client.compareAndSwap(null as never, ''), TypeError);
@@ -132,7 +132,7 @@ test('wrong arguments reject as they do without spans', async (t) => {
   );
 });
 
-test('a state machine has spans for its calls, and none for its journal', async (t) => {
+test('a replicated state machine creates spans for propose and query, but not for its internal writes', async (t) => {
   const stateMachine = {
     apply: (all: readonly Uint8Array[]) => all.map(() => 0),
     query: () => 0,
@@ -153,7 +153,7 @@ test('a state machine has spans for its calls, and none for its journal', async 
   );
 });
 
-test('an HTTP request goes on with the trace of its sender; doors and probes add nothing', async (t) => {
+test("an HTTP request continues its caller's trace, and Redis commands and health probes create no spans", async (t) => {
   const spans = listen(t);
   const redis = new Redis(`redis://${serving.redisAddress}`);
   await redis.set('a', 'b').finally(() => redis.disconnect());
@@ -172,7 +172,7 @@ test('an HTTP request goes on with the trace of its sender; doors and probes add
   );
 });
 
-test('turned off, begun spans end, and a call makes its one promise again', async () => {
+test('after instrumentation is stopped, open spans still end and a call allocates only one promise', async () => {
   const promisesOfCall = async (): Promise<number> => {
     let count = 0;
     const hook = createHook({ init: (_, type) => (type === 'PROMISE' ? count++ : 0) }).enable();

@@ -1,4 +1,4 @@
-// The packed files, installed into empty projects and used from there in every way that Node knows.
+// Installs the packed tarballs into empty projects, and uses them from ESM, CommonJS, TypeScript and bundles.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -12,7 +12,7 @@ import { promisify } from 'node:util';
 const run = promisify(execFile);
 const ROOT = resolve(import.meta.dirname, '../../..');
 
-/** Opens a store, and leaves a client alone that finds nobody: both have to load, and to end by themselves. */
+/** Uses a store, then a client that cannot connect. Both must load, and neither may keep the process alive. */
 const USE = `
   const store = await Store.open({ dir: process.argv[2] });
   await store.put('greeting', 'hello');
@@ -32,7 +32,7 @@ before(async () => {
 
 after(() => rm(work, { recursive: true, force: true }));
 
-/** An empty project in which `packages` are installed, as a user would. */
+/** Creates an empty project, installs `packages` with npm and returns the project's directory. */
 async function project(name: string, packages: readonly string[]): Promise<string> {
   const folder = join(work, name);
   await mkdir(folder);
@@ -49,7 +49,7 @@ async function node(folder: string, file: string): Promise<string> {
   return (await run(process.execPath, ['--no-warnings', file, join(folder, `${file}.data`)], { cwd: folder })).stdout;
 }
 
-describe('the packages of a release', () => {
+describe('the installed release packages', () => {
   let folder = '';
   let packed: readonly string[] = [];
 
@@ -61,18 +61,18 @@ describe('the packages of a release', () => {
     folder = await project('release', packed);
   });
 
-  test('are what publint and Are The Types Wrong expect', async () => {
+  test('pass publint and Are The Types Wrong', async () => {
     const file = packed.at(-1) ?? '';
     await tool('publint', ['run', file, '--strict'], work);
     await tool('attw', [file, '--profile', 'esm-only'], work);
   });
 
-  test('run from a module', async () => {
+  test('work when imported from an ES module', async () => {
     await writeFile(join(folder, 'module.mjs'), ESM);
     assert.equal(await node(folder, 'module.mjs'), PRINTED);
   });
 
-  test('run from CommonJS', async () => {
+  test('work when required from CommonJS', async () => {
     await writeFile(join(folder, 'common.cjs'), COMMONJS);
     assert.equal(await node(folder, 'common.cjs'), PRINTED);
   });
@@ -88,7 +88,7 @@ describe('the packages of a release', () => {
   });
 
   for (const format of ['esm', 'cjs'] as const) {
-    test(`run from a bundle, ${format}`, async () => {
+    test(`work when bundled as ${format}`, async () => {
       const entry = join(folder, `entry-${format}.mjs`);
       await writeFile(entry, format === 'esm' ? ESM : ESM.replace(USE, `(async () => {${USE}})();`));
       const file = format === 'esm' ? 'bundle.mjs' : 'bundle.cjs';
@@ -98,7 +98,7 @@ describe('the packages of a release', () => {
     });
   }
 
-  test('bring adapters, whose libraries the user installs', async () => {
+  test('include the adapters, but do not install the libraries that they adapt', async () => {
     assert.ok(!existsSync(join(folder, 'node_modules/abstract-level')));
     await symlink(join(ROOT, 'node_modules/abstract-level'), join(folder, 'node_modules/abstract-level'));
     const program = `
@@ -111,39 +111,39 @@ describe('the packages of a release', () => {
     assert.equal(await node(folder, 'adapters.cjs'), 'keyv::b\nlevel:a\nunstorage:c\n');
   });
 
-  test('bring spans, and the files for deployment', async () => {
+  test('include the OpenTelemetry instrumentation and the deployment files', async () => {
     await writeFile(join(folder, 'spans.mjs'), `(await import('eraft/opentelemetry')).instrument();\n${ESM}`);
     assert.equal(await node(folder, 'spans.mjs'), PRINTED);
     assert.ok(existsSync(join(folder, 'node_modules/eraft/deploy/prometheus/alerts.yml')));
   });
 
-  test('serve from a store', async () => {
+  test('let an embedded store serve HTTP', async () => {
     const serve = `console.log((await fetch('http://' + (await store.serve({ listen: '127.0.0.1:0' })).address + '/metrics')).status);`;
     await writeFile(join(folder, 'serve.mjs'), ESM.replace('await store.put', `${serve} await store.put`));
     assert.equal(await node(folder, 'serve.mjs'), `200\n${PRINTED}`);
   });
 
-  test('bring the page', async () => {
+  test('include the web console', async () => {
     const serve = `const { address } = await store.serve({ listen: '127.0.0.1:0' });
       for (const path of ['/', '/page.js']) console.log((await fetch('http://' + address + path, { method: 'HEAD' })).status);`;
     await writeFile(join(folder, 'page.mjs'), ESM.replace('await store.put', `${serve} await store.put`));
     assert.equal(await node(folder, 'page.mjs'), `200\n200\n${PRINTED}`);
   });
 
-  test('simulate a copy of the ledger', async () => {
+  test('run the simulation test of the ledger example', async () => {
     await cp(join(ROOT, 'examples/ledger'), join(folder, 'ledger'), { recursive: true });
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: '1' };
     const { stdout } = await run(process.execPath, ['ledger/ledger.test.mjs'], { cwd: folder, env });
     assert.match(stdout, /pass 1$/m);
   });
 
-  test('bring the command line', async () => {
+  test('include the CLI', async () => {
     const { stdout } = await run(join(folder, 'node_modules/.bin/eraft'), ['--version']);
     assert.match(stdout, /^\d+\.\d+\.\d+\n$/);
   });
 });
 
-test('what npm pack makes runs on its own', async () => {
+test('the tarball from npm pack works without any other eraft package', async () => {
   const { stdout } = await run('npm', ['pack', '--ignore-scripts', '--json', '--pack-destination', work], {
     cwd: ROOT,
   });

@@ -1,4 +1,5 @@
-// The page of a cluster of three processes, from good health to the death of its own node. The tests build on each other.
+// Tests the web console of a three-process cluster, from a healthy state until the node that serves it dies. The tests
+// depend on their order.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';
@@ -16,7 +17,7 @@ import { textOf } from './text.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-describe('the page of a cluster', { timeout: 240_000 }, () => {
+describe('the web console of a cluster', { timeout: 240_000 }, () => {
   let cluster: ProcessCluster;
   let client: Client;
   let url = '';
@@ -29,14 +30,14 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
   after(() => cluster.stop());
   const visit = visitor();
 
-  /** Waits until the status of node 1 leads to a finding with `code`, and returns that finding. */
+  /** Waits until the status of node 1 produces a finding with `code`, and returns that finding. */
   const finding = (code: string): Promise<Finding> =>
     until(async () => {
       const { findings } = diagnose(parseClusterStatus(await (await fetch(`${url}v1/status`)).text()));
       return findings.find((each) => each.code === code) ?? assert.fail(`no ${code} in ${JSON.stringify(findings)}`);
     });
 
-  test('shows who leads, and what other nodes did before it was opened', async () => {
+  test('shows the leader, and the activity of other nodes from before it was opened', async () => {
     for (let points: Point[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
       await client.put('greeting', 'hello');
       await client.get('greeting');
@@ -58,16 +59,16 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
     });
   });
 
-  test('changes the cluster only when that is confirmed, also by keyboard', () =>
+  test('changes the cluster only after confirmation, and can be operated by keyboard', () =>
     visit(url, async (page) => {
       const posted: string[] = [];
       page.on('request', (request) => request.method() === 'POST' && posted.push(request.url()));
       await button(page, 'Remove node 3').click();
-      await button(page, 'Remove').click(); // its number was not typed
+      await button(page, 'Remove').click(); // Has no effect, because the node id was not typed to confirm.
       await page.keyboard.press('Escape');
       await page.locator('dialog').waitFor({ state: 'detached' });
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
-      await page.getByRole('dialog', { name: 'Let node 3 lead' }).waitFor();
+      await page.getByRole('dialog', { name: 'Transfer leadership to node 3' }).waitFor();
       assert.deepEqual(posted, []);
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
       await sees(page, /Leader\s*Node 3/);
@@ -83,7 +84,7 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
       await row.getByRole('img', { name: 'node 2 leads' }).waitFor();
     }));
 
-  test('says what the doctor says while nodes die, on a phone in the dark', () =>
+  test('shows the same findings as eraft doctor while nodes die, on a phone with the dark theme', () =>
     visit(
       url,
       async (page) => {
@@ -103,7 +104,7 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Shards' }).click();
         await page
-          .getByRole('row', { name: /node 2 is away.*no majority/ })
+          .getByRole('row', { name: /node 2 is unavailable.*no quorum/ })
           .first()
           .waitFor();
         await assertAccessible(page);
@@ -119,7 +120,7 @@ describe('the page of a cluster', { timeout: 240_000 }, () => {
         );
         await page.getByRole('link', { name: 'Overview' }).click();
         await Promise.all([cluster.start(1), cluster.start(2)]);
-        await sees(page, /Nodes up\s*2 of 3\s*Shards served\s*2 of 2/);
+        await sees(page, /Nodes up\s*2 of 3\s*Shards available\s*2 of 2/);
       },
       { ...PHONE, colorScheme: 'dark' },
     ));

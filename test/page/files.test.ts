@@ -5,7 +5,7 @@ import { Server } from '../../ts/server/server.js';
 import { FRONTS, http } from '../support/http.js';
 
 for (const kind of FRONTS) {
-  test(`the page is small, and there while the node still recovers, ${kind}`, async () => {
+  test(`the web console's files are under 60 kB gzipped, and are served before the node has started: ${kind}`, async () => {
     await using server = await Server.listen({ server: kind });
     let bytes = 0;
     for (const path of ['/', '/page.js', '/page.css', '/icon.svg']) {

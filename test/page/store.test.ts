@@ -1,4 +1,5 @@
-// The page of embedded stores: keys, hostile data, other pages, signing in, and a shard that moves.
+// Tests the web console of embedded stores: editing keys, malicious data, cross-site attacks, signing in and moving a
+// shard.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -31,10 +32,10 @@ function withStore(
   });
 }
 
-describe('the page of a store', { timeout: 240_000 }, () => {
+describe('the web console of a store', { timeout: 240_000 }, () => {
   const visit = visitor();
 
-  test('lists, watches and edits keys, and loses no change of somebody else', () =>
+  test('lists, watches and edits keys, and does not overwrite a concurrent change without confirmation', () =>
     withStore(async (store, url) => {
       const kv = store.as('utf8', 'utf8');
       await Promise.all(
@@ -78,7 +79,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
       });
     }));
 
-  test('shows hostile keys and values as they are, and saves the same bytes', () =>
+  test('displays markup and binary data literally, and saves the same bytes', () =>
     withStore(async (store, url) => {
       const markup = '<img src=//evil.example onerror=alert(1)>';
       const cases = [
@@ -107,7 +108,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
       );
     }));
 
-  test('runs no value as code, and is the only page that gets in', () =>
+  test('never runs a stored value as code, and other sites cannot read, write or embed it', () =>
     withStore(async (store, url) => {
       await store.put('code', 'window.stolen = true');
       const html = `<script src="${url}v1/kv/code"></script><iframe src="${url}"></iframe>`;
@@ -130,7 +131,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
             assert.notEqual(await page.frames()[1]?.title(), 'eraft');
           }
           assert.equal(await store.has('count'), false);
-          // By a stranger's name the page loads, and gets no data.
+          // Under a rebound host name, the console loads but its data requests are rejected.
           await page.goto(url.replace('127.0.0.1', 'evil.example'));
           for (const path of ['/v1/kv/code', '/v1/status'])
             assert.equal(await page.evaluate(`fetch('${path}').then(({ status }) => status)`), 403);
@@ -139,7 +140,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
       );
     }));
 
-  test('asks for a token over HTTPS, and offers each user what it may do', () =>
+  test('asks for a token over HTTPS, and offers each user only the permitted actions', () =>
     withFolder(async (dir) => {
       await eraft(['cert', 'init', '--dir', dir, '--days', '10', '127.0.0.1']);
       const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
@@ -158,7 +159,8 @@ describe('the page of a store', { timeout: 240_000 }, () => {
               };
               const refusal = page.waitForResponse((response) => response.status() === 401);
               await signIn('wrong');
-              assert.match((await refusal).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/); // else the browser asks for a password
+              // Any other scheme would make the browser prompt for a password.
+              assert.match((await refusal).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/);
               assertGolden('token refused', await textOf(signInAlertIn(page)));
               await signIn(eve.token);
               const expiry = diagnose(await store.status()).findings.find(({ code }) => code === 'certificate-expiry');
@@ -166,7 +168,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
               assertMentions(expiry.what, 1, 10);
               await sees(page, expiry.what);
               await page.getByRole('link', { name: 'Shards' }).click();
-              await sees(page, 'From key');
+              await sees(page, 'Start key');
               assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
               await button(page, 'Sign out eve').click();
               await signIn(ada.token);
@@ -191,7 +193,7 @@ describe('the page of a store', { timeout: 240_000 }, () => {
       );
     }));
 
-  test('moves a shard, releases it, and removes a node', async () =>
+  test('an operator can move a shard, release it and remove a node', async () =>
     withStore(
       (store, url) =>
         withFolder(async (dir) => {

@@ -1,4 +1,4 @@
-// What a node knows of shards from what it is told, in whatever order.
+// ShardMapCache: merging shard descriptors that arrive in any order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Atlas } from '../../ts/cluster/atlas.js';
@@ -8,7 +8,7 @@ import { fc } from '../support/fast-check.js';
 const facts = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, conf: 1 };
 const told = { ...facts, nodes: [1, 2, 3], leader: 2, term: 3, over: false };
 
-test('a node leads nothing as long as it cannot be reached, whoever tells so; once it can be, it does', () => {
+test("a shard's leader is reported only while its node is reachable", () => {
   const atlas = new Atlas(1);
   atlas.learn(told);
   assert.equal(atlas.find(2)?.leader, 0);
@@ -22,7 +22,7 @@ test('a node leads nothing as long as it cannot be reached, whoever tells so; on
   assert.equal(atlas.find(2)?.leader, 3);
 });
 
-test('who says that it leads no more is believed, whatever others still say of that term', () => {
+test('after a leader reports that it stepped down, later descriptors of the same term do not restore it', () => {
   const atlas = new Atlas(1);
   atlas.onFound(2);
   atlas.learn(told);
@@ -34,10 +34,13 @@ test('who says that it leads no more is believed, whatever others still say of t
   assert.equal(atlas.find(2)?.leader, 2);
 });
 
-test('nodes that heard different news, in any order, know the same as soon as each has told the others what differs', () => {
+test('caches that received different descriptors in any order converge through anti-entropy', () => {
   const count = fc.nat(3);
   const moment = fc.record({ group: fc.integer({ min: 1, max: 600 }), term: count, conf: count, splits: count });
-  /** What is true of a group follows from term, members and splits. */
+  /**
+   * Descriptors that are consistent with each other: the term, the configuration version and the number of splits
+   * determine the other fields.
+   */
   const news = moment.chain(({ group, term, conf, splits }) =>
     fc.record({ over: fc.boolean(), index: count }).map(
       ({ over, index }): ShardFacts => ({

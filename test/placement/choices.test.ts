@@ -1,10 +1,10 @@
-// What operators have chosen outlives whoever has written it down.
+// Placement overrides across a change of the placement controller.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Choices } from '../../ts/cluster/choices.js';
 import { MemoryRows } from './rows.js';
 
-test('a controller that was deposed changes nothing that the next one has read', async () => {
+test('once a new controller has loaded the overrides, writes by the old controller are rejected', async () => {
   const rows = new MemoryRows();
   const [former, next] = [new Choices(rows), new Choices(rows)];
   await former.load();

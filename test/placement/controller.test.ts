@@ -1,4 +1,4 @@
-// What the controller orders, with a cluster that does none of it.
+// The commands that the placement controller sends to a cluster that never executes them.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,7 +10,10 @@ import { MemoryRows } from './rows.js';
 
 const MINUTE_MS = 60_000;
 
-/** Shards that live on node 1, and are to live elsewhere: group to node. */
+/**
+ * Creates a controller for shards that are all on node 1. `targetNodes` maps each group to the node on which it is
+ * pinned.
+ */
 function cluster(wanted: Readonly<Record<number, number>>) {
   const atlas = new Atlas(1);
   const groups = Object.keys(wanted).map(Number);
@@ -36,7 +39,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
     logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });
   let now = 0;
-  /** The groups that were told to move meanwhile. */
+  /** Advances time by `ms`, and returns the groups that received a move command during that time. */
   const pass = async (ms: number): Promise<number[]> => {
     orders = [];
     for (const end = now + ms; now < end; now += 1_000) {
@@ -48,7 +51,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
   return { pass };
 }
 
-test('two shards move at a time; moves that do not end hold up the others for ten minutes', async () => {
+test('at most two shards move at a time, and a stuck move stops blocking others after ten minutes', async () => {
   const { pass } = cluster({ 2: 2, 3: 2, 4: 3 });
   assert.deepEqual(await pass(9 * MINUTE_MS), [2, 3]);
   assert.deepEqual(await pass(2 * MINUTE_MS), [2, 3, 4]);

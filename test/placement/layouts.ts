@@ -1,4 +1,4 @@
-// Small random clusters for the planner, and the best plan for them, found by trying everything.
+// Generators of small random clusters for the placement planner, and a brute-force oracle for the optimal plan.
 
 import type { Plan } from '../../ts/cluster/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
@@ -12,20 +12,23 @@ export interface Layout {
 
 export interface Kinds {
   readonly labels?: boolean;
-  /** Some nodes are unfit, some leave. */
+  /** Whether some nodes may be unhealthy or leaving the cluster. */
   readonly troubles?: boolean;
   readonly pins?: boolean;
   readonly nodesMax?: number;
   readonly shardsMax?: number;
 }
 
-/** Shards stand anywhere at first, on nodes that nobody knows, too, where there are troubles. */
+/**
+ * Generates clusters with randomly placed shards. With `faults`, a shard can also be on a node that is not in the
+ * cluster.
+ */
 export function layouts({ labels, troubles, pins, nodesMax = 5, shardsMax = 5 }: Kinds): fc.Arbitrary<Layout> {
   const label = fc.nat(labels ? 3 : 0);
   const node = fc.record({
     machine: label,
     zone: label,
-    trouble: troubles ? fc.constantFrom('none', 'none', 'none', 'unfit', 'leaves') : fc.constant('none'),
+    trouble: troubles ? fc.constantFrom('none', 'none', 'none', 'unhealthy', 'leaving') : fc.constant('none'),
   });
   const places = fc.uniqueArray(fc.nat(troubles ? nodesMax : nodesMax - 1), { maxLength: 4 });
   const shard = fc.record({
@@ -46,8 +49,8 @@ export function layouts({ labels, troubles, pins, nodesMax = 5, shardsMax = 5 }:
         nodes: nodes.map(({ machine, zone, trouble }, i) => ({
           id: i + 1,
           machine: machine === 0 ? '' : `m${machine}`,
-          zone: named('z', machine === 0 ? zone : (zones[machine] ?? 0)), // a machine is in one zone
-          stays: trouble !== 'leaves',
+          zone: named('z', machine === 0 ? zone : (zones[machine] ?? 0)), // All nodes of a machine share a zone.
+          stays: trouble !== 'leaving',
           isFit: trouble === 'none',
         })),
         shards: shards.map((each, i) => {
@@ -61,7 +64,10 @@ export function layouts({ labels, troubles, pins, nodesMax = 5, shardsMax = 5 }:
 
 const named = (prefix: string, number: number): string => (number === 0 ? '' : `${prefix}${number}`);
 
-/** The cluster when all of a plan is done. Where the leader had to go and nobody took over, nobody leads. */
+/**
+ * Returns the layout after the plan has been executed. A shard whose leader was removed without a transfer has no
+ * leader.
+ */
 export function carriedOut({ nodes, shards, replicas }: Layout, plan: Plan): Layout {
   const after = shards.map((shard) => {
     const holders = plan.placements.get(shard.group) ?? shard.nodes;
@@ -71,20 +77,20 @@ export function carriedOut({ nodes, shards, replicas }: Layout, plan: Plan): Lay
   return { nodes, shards: after, replicas };
 }
 
-/** Where nobody led, the first node does. */
+/** Makes the first node of each leaderless shard its leader. */
 export function elected({ nodes, shards, replicas }: Layout): Layout {
   const led = shards.map((shard) => ({ ...shard, leader: shard.leader || (shard.nodes[0] ?? 0) }));
   return { nodes, shards: led, replicas };
 }
 
-/** Each shard before and after. */
+/** Pairs each shard of `before` with the same shard of `after`. */
 export function changes(before: Layout, after: Layout): { readonly was: PlanShard; readonly is: PlanShard }[] {
   return before.shards.flatMap((was) =>
     after.shards.filter(({ group }) => group === was.group).map((is) => ({ was, is })),
   );
 }
 
-/** Replicas that have to be copied, as the ids of the nodes that get them. */
+/** Returns the id of the receiving node for each replica that must be copied. */
 export function copies(before: Layout, after: Layout): number[] {
   return changes(before, after).flatMap(({ was, is }) => is.nodes.filter((id) => !was.nodes.includes(id)));
 }
@@ -94,16 +100,19 @@ export function subsets<T>(items: readonly T[], size: number): T[][] {
   return items.flatMap((item, i) => subsets(items.slice(i + 1), size - 1).map((rest) => [item, ...rest]));
 }
 
-/** Who has no label is alone; a machine without a zone is one. */
+/** A node without a machine label counts as its own machine, and a machine without a zone label as its own zone. */
 const machineOf = (node: PlanNode): string => node.machine || `node ${node.id}`;
 const zoneOf = (node: PlanNode): string => node.zone || machineOf(node);
 
-/** How many machines, and how many zones. */
+/** Counts the distinct machines and zones of the nodes. */
 export function reach(nodes: readonly PlanNode[]): { readonly machines: number; readonly zones: number } {
   return { machines: new Set(nodes.map(machineOf)).size, zones: new Set(nodes.map(zoneOf)).size };
 }
 
-/** Pairs that would fail together: on one machine, which is worse than any number in one zone, and in one zone. */
+/**
+ * Scores the pairs of nodes that would fail together. One pair on the same machine outweighs any number of pairs in the
+ * same zone.
+ */
 export function closePairs(nodes: readonly PlanNode[]): number {
   const pairs = subsets(nodes, 2);
   const alike = (label: (node: PlanNode) => string): number =>
@@ -112,18 +121,18 @@ export function closePairs(nodes: readonly PlanNode[]): number {
 }
 
 export interface Best {
-  /** The sum of the squares of the counts: the lower, the more even. */
+  /** The sum of the squared per-node counts. Lower is more balanced. */
   readonly squares: number;
-  /** The least that it costs. */
+  /** The fewest moves that reach this balance. */
   readonly moves: number;
 }
 
 export const squares = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count ** 2, 0);
 
 /**
- * The most even counts that there are, and the fewest moves to them.
+ * Finds the most balanced per-node counts by exhaustive search, and the fewest moves that reach them.
  *
- * @param choices - of each shard, the sets of nodes that it may be given to, each with what that costs
+ * @param choices - For each shard, the node sets that it may be assigned to, each with its cost in moves.
  */
 export function mostEven(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Best {
   let reachable = new Map([[nodes.map(() => 0).join(), 0]]);

@@ -1,4 +1,4 @@
-// The planner, held against every plan that there is, for clusters that are small enough to try them all.
+// Compares the placement planner with a brute-force search on small clusters.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type Plan, planPlacement } from '../../ts/cluster/plan.js';
@@ -22,7 +22,7 @@ import {
 
 const options = { numRuns: 2_000 };
 
-/** A failure reports the smallest cluster that fails. */
+/** Checks a property on random layouts. A failure is shrunk to the smallest failing cluster. */
 function always(kinds: Kinds, holds: (layout: Layout) => void): void {
   fc.assert(fc.property(layouts(kinds), holds), options);
 }
@@ -31,12 +31,15 @@ const ANY: Kinds = { labels: true, troubles: true, pins: true };
 
 const plan = ({ nodes, shards, replicas }: Layout): Plan => planPlacement(nodes, shards, replicas);
 const planned = (layout: Layout): Layout => carriedOut(layout, plan(layout));
-/** As it is when nothing has happened for a long time. */
+/** Returns the layout after elections and planning have converged. */
 const settled = (layout: Layout): Layout => planned(elected(planned(elected(layout))));
 
 const isOpen = (node: PlanNode): boolean => node.stays && node.isFit;
 const openIds = ({ nodes }: Layout): readonly number[] => nodes.filter(isOpen).map(({ id }) => id);
-/** Who may have a shard: all that are fit, and those that have it and stay. */
+/**
+ * Returns the nodes that may have a replica of the shard: available nodes, and unhealthy ones that already have a
+ * replica and are not leaving.
+ */
 const able = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[] =>
   nodes.filter((node) => isOpen(node) || (node.stays && shard.nodes.includes(node.id)));
 
@@ -46,7 +49,10 @@ const replicaCounts = (layout: Layout): number[] => counts(layout, ({ nodes }, i
 const leaderCounts = (layout: Layout): number[] => counts(layout, ({ leader }, id) => leader === id);
 const difference = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
-/** Of each shard, all sets of nodes that are as far apart as can be. What unfit nodes have kept is theirs. */
+/**
+ * Returns, for each shard, the node sets with the lowest colocation penalty. Replicas that the plan left on unhealthy
+ * nodes are treated as fixed.
+ */
 function placementChoices(before: Layout, after: Layout): Choice[][] {
   return changes(before, after).map(({ was, is }) => {
     const candidates = able(before, was);
@@ -58,7 +64,10 @@ function placementChoices(before: Layout, after: Layout): Choice[][] {
   });
 }
 
-/** Of each shard, all that may lead it next. An unfit leader stays. */
+/**
+ * Returns, for each shard with a leader, the nodes that may be its next leader. An unhealthy leader that keeps its
+ * replica is not changed.
+ */
 function leaderChoices(before: Layout, after: Layout): Choice[][] {
   const led = changes(before, after).filter(({ was }) => was.leader !== 0);
   return led.map(({ was, is }) => {
@@ -71,13 +80,13 @@ function leaderChoices(before: Layout, after: Layout): Choice[][] {
   });
 }
 
-describe('where shards live', () => {
-  test('as many nodes as asked for, or as there are; none twice, none that leaves, and nothing new for the unfit', () => {
+describe('replica placement', () => {
+  test('each shard gets distinct eligible nodes, up to the replication factor', () => {
     always({ labels: true, troubles: true }, (before) => {
       for (const { was, is } of changes(before, planned(before))) {
         const candidates = able(before, was).map(({ id }) => id);
         if (candidates.length === 0) {
-          assert.deepEqual(is.nodes, was.nodes, 'it stays rather than be nowhere');
+          assert.deepEqual(is.nodes, was.nodes, 'a shard without eligible nodes does not move');
           continue;
         }
         assert.equal(is.nodes.length, Math.min(before.replicas, candidates.length));
@@ -87,7 +96,7 @@ describe('where shards live', () => {
     });
   });
 
-  test('on as many machines and zones as can be, and evenly on these', () => {
+  test("a shard's replicas are spread evenly over as many machines and zones as possible", () => {
     always({ labels: true, troubles: true, nodesMax: 7 }, (before) => {
       for (const { was, is } of changes(before, planned(before))) {
         const got = able(before, was).filter(({ id }) => is.nodes.includes(id));
@@ -99,7 +108,7 @@ describe('where shards live', () => {
     });
   });
 
-  test('counts are as even as machines and zones allow', () => {
+  test('replica counts are as balanced as the machine and zone constraints allow', () => {
     always({ labels: true, troubles: true }, (before) => {
       if (openIds(before).length === 0) return;
       const after = planned(before);
@@ -107,7 +116,7 @@ describe('where shards live', () => {
     });
   });
 
-  test('without labels, counts differ by one at most, and no plan gets there with fewer copies', () => {
+  test('without labels, replica counts differ by at most one, reached with the fewest possible copies', () => {
     always({}, (before) => {
       const after = planned(before);
       assert.ok(difference(replicaCounts(after)) <= 1);
@@ -116,7 +125,7 @@ describe('where shards live', () => {
     });
   });
 
-  test('a pinned shard is where it is pinned to; who cannot have it is replaced', () => {
+  test('a pinned shard is placed on its pinned nodes, and ineligible ones are replaced', () => {
     always(ANY, (before) => {
       for (const { was, is } of changes(before, planned(before))) {
         if (was.pinned === null) continue;
@@ -131,8 +140,8 @@ describe('where shards live', () => {
   });
 });
 
-describe('who leads', () => {
-  test('a fit node that has the shard and keeps it; nobody is asked to hand over when nobody leads', () => {
+describe('leader placement', () => {
+  test('leadership moves only from an existing leader to a healthy node that has and keeps a replica', () => {
     always(ANY, (before) => {
       const { placements, leaders } = plan(before);
       for (const shard of before.shards) {
@@ -145,7 +154,7 @@ describe('who leads', () => {
     });
   });
 
-  test('counts are as even as the places of replicas allow', () => {
+  test('leader counts are as balanced as the replica placement allows', () => {
     always(ANY, (before) => {
       if (openIds(before).length === 0) return;
       const after = planned(before);
@@ -154,7 +163,7 @@ describe('who leads', () => {
     });
   });
 
-  test('of two replicas that are too close, the one that does not lead goes', () => {
+  test('if the leader and a follower share a zone, the follower is moved', () => {
     const zones = ['a', 'a', 'b', 'c'];
     const nodes = zones.map((zone, i) => ({ id: i + 1, machine: '', zone, stays: true, isFit: true }));
     for (const leader of [1, 2]) {
@@ -164,8 +173,8 @@ describe('who leads', () => {
   });
 });
 
-describe('as few moves as possible', () => {
-  test('what a plan has done, the next one leaves alone; once leaders have followed the replicas, it is empty', () => {
+describe('minimal movement', () => {
+  test('after a plan is applied, the next plan moves no replica, and the one after that is empty', () => {
     always(ANY, (before) => {
       const once = planned(before);
       assert.deepEqual([...plan(once).placements], []);
@@ -174,10 +183,10 @@ describe('as few moves as possible', () => {
     });
   });
 
-  test('a node that joins takes its share, and nothing else moves', () => {
+  test('when a node joins, it receives its share of replicas and no other replica moves', () => {
     always({ nodesMax: 8, shardsMax: 12 }, (layout) => {
       const before = settled(layout);
-      if (before.nodes.length < before.replicas) return; // shards lack replicas: each takes one
+      if (before.nodes.length < before.replicas) return; // With too few nodes, the new node would receive every shard.
       const id = before.nodes.length + 1;
       const joined = { ...before, nodes: [...before.nodes, { id, machine: '', zone: '', stays: true, isFit: true }] };
       const after = planned(joined);
@@ -188,12 +197,12 @@ describe('as few moves as possible', () => {
         if (!leaders.has(was.group) || !is.nodes.includes(was.leader)) continue;
         const kept = after.shards.map((shard) => (shard === is ? { ...is, leader: was.leader } : shard));
         const lessEven = squares(leaderCounts({ ...after, shards: kept })) > squares(leaderCounts(after));
-        assert.ok(lessEven, 'a leader changes only where it had to go, or makes room for one that had to');
+        assert.ok(lessEven, 'a leader that keeps its replica changes only if that improves the leader balance');
       }
     });
   });
 
-  test('when a node leaves, no plan has fewer copies', () => {
+  test('when a node leaves, the plan uses the fewest possible copies', () => {
     always({ nodesMax: 6, shardsMax: 6 }, (layout) => {
       const before = settled(layout);
       const left = { ...before, nodes: before.nodes.map((node) => ({ ...node, stays: node.id !== 1 })) };
@@ -203,7 +212,7 @@ describe('as few moves as possible', () => {
     });
   });
 
-  test('nine nodes in three zones: one leaves, one comes, a zone is away', () => {
+  test('with nine nodes in three zones, a leave or join rebalances only its zone, and a zone outage moves nothing', () => {
     const node = (id: number): PlanNode => ({ id, machine: '', zone: `z${id % 3}`, stays: true, isFit: true });
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
     const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
@@ -212,22 +221,22 @@ describe('as few moves as possible', () => {
 
     const left = { ...start, nodes: nodes.map((each) => ({ ...each, stays: each.id !== 9 })) };
     const without = settled(left);
-    assert.deepEqual(replicaCounts(without), [120, 120, 180, 120, 120, 180, 120, 120], 'two are left in its zone');
+    assert.deepEqual(replicaCounts(without), [120, 120, 180, 120, 120, 180, 120, 120], 'the two remaining nodes of the zone take over the replicas');
     assert.equal(copies(left, without).length, 120);
 
     const joined = { ...start, nodes: [...nodes, node(10)] };
     const withIt = settled(joined);
-    assert.deepEqual(replicaCounts(withIt), [90, 120, 120, 90, 120, 120, 90, 120, 120, 90], 'it helps its zone');
+    assert.deepEqual(replicaCounts(withIt), [90, 120, 120, 90, 120, 120, 90, 120, 120, 90], 'the new node takes replicas only from its zone');
     assert.deepEqual(copies(joined, withIt), Array(90).fill(10));
     assert.equal(difference(leaderCounts(withIt)), 0);
 
     const away = { ...start, nodes: nodes.map((each) => ({ ...each, isFit: each.zone !== 'z0' })) };
-    assert.deepEqual([...plan(away).placements], [], 'it may return');
+    assert.deepEqual([...plan(away).placements], [], 'replicas stay on unhealthy nodes, which may recover');
   });
 });
 
-describe('the plan itself', () => {
-  test('does not depend on the order in which anything is named', () => {
+describe('planPlacement', () => {
+  test('returns the same plan for any order of nodes and shards', () => {
     const shuffled = <T>(items: readonly T[]): fc.Arbitrary<T[]> =>
       fc.shuffledSubarray([...items], { minLength: items.length });
     const twice = layouts({ ...ANY, labels: true }).chain((layout) =>
@@ -257,7 +266,7 @@ describe('the plan itself', () => {
     );
   });
 
-  test('begins with what is most in danger: too few replicas, then too close, then uneven', () => {
+  test('orders moves by urgency: missing replicas first, then colocated replicas, then imbalance', () => {
     always({ labels: true, troubles: true }, (before) => {
       const after = planned(before);
       const shards = new Map(changes(before, after).map((change) => [change.is.group, change]));
@@ -274,7 +283,7 @@ describe('the plan itself', () => {
     });
   });
 
-  test('is made of whatever it is given', () => {
+  test('does not throw or place a shard twice on one node, even for invalid input', () => {
     const number = fc.oneof(
       fc.integer({ min: -1, max: 5 }),
       fc.constantFrom(0.5, Number.NaN, Number.POSITIVE_INFINITY),

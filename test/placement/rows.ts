@@ -1,11 +1,11 @@
 import type { Rows } from '../../ts/cluster/rows.js';
 import type { SystemCommand } from '../../ts/proto/system-frames.js';
 
-/** The cluster's own rows, in memory. */
+/** An in-memory implementation of SystemKeys. */
 export class MemoryRows implements Rows {
   readonly #rows: Map<string, string>;
   #count = 0;
-  /** Deletes of what was not there. */
+  /** The number of deletes of keys that did not exist. */
   deletedNothing = 0;
 
   constructor(rows: Readonly<Record<string, string>> = {}) {

@@ -1,4 +1,4 @@
-// Frames that are about connections, leaders and errors, there and back.
+// Round-trip tests of the handshake, leader, status and error frames.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
@@ -21,7 +21,7 @@ import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { ErrorReply } from '../../ts/proto/generated/client/error-reply.js';
 import { parseClusterStatus } from '../../ts/proto/status.js';
 
-test('hello, welcome, leader, status, close view', () => {
+test('hello, welcome, leader, status and close-snapshot frames decode to the encoded values', () => {
   const hello = { versionMin: 1, versionMax: 3, features: 2n ** 63n + 1n, cluster: 'ab', client: 'ü' };
   assert.deepEqual(decodeHello(frameBody(encodeHello(hello))), hello);
   const welcome = {
@@ -44,7 +44,7 @@ test('hello, welcome, leader, status, close view', () => {
   assert.equal(decodeCloseView(frameBody(encodeCloseView(2 ** 52, 1, 5))), 2 ** 52);
 });
 
-test('every error crosses the wire with its facts', () => {
+test('an error with any code keeps its code, message, outcome and details when encoded and decoded', () => {
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
     for (const outcome of ['not-applied', 'unknown'] as const) {
       const error = new EraftError(code, `about ${code}`, {
@@ -62,7 +62,7 @@ test('every error crosses the wire with its facts', () => {
   }
 });
 
-test('an error that this version does not know keeps its outcome', () => {
+test('an error with an unknown code keeps its outcome', () => {
   const body = (outcome: number): Uint8Array => {
     const b = new Builder(64);
     b.finish(ErrorReply.createErrorReply(b, 999, outcome, b.createString('new'), 0, b.createString(''), 0n, 0n, 0));
@@ -70,17 +70,17 @@ test('an error that this version does not know keeps its outcome', () => {
   };
   assert.equal(decodeError(body(1)).outcome, 'not-applied');
   assert.equal(decodeError(body(2)).outcome, 'unknown');
-  assert.equal(decodeError(body(0)).outcome, 'unknown', 'in doubt');
+  assert.equal(decodeError(body(0)).outcome, 'unknown', 'a missing outcome is decoded as unknown');
 });
 
-test('a message of any length fits', () => {
+test('an error with a very long message is still encoded, and keeps the start of the message', () => {
   for (const text of ['€'.repeat(30_000), 'x'.repeat(16_384), '😀'.repeat(9_000)]) {
     const back = decodeError(frameBody(encodeError(new EraftError('ERAFT_IO', text), 1, 1)));
     assert.ok(text.startsWith(back.message.slice(0, 1_000)));
   }
 });
 
-test('a status that is none', () => {
+test('a malformed cluster status is rejected with ERAFT_BAD_REQUEST', () => {
   const replica = { id: 1, address: 'a:1', reachable: true, role: 'leader' };
   const good = { clusterId: 'c', leader: null, replicas: [replica] };
   assert.deepEqual(parseClusterStatus(JSON.stringify(good)), good);

@@ -1,10 +1,10 @@
-// Ranges of an answer, copied.
+// Copying byte ranges out of a response buffer.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Copies } from '../../ts/proto/copies.js';
 import { fc } from '../support/fast-check.js';
 
-test('ranges keep their bytes whatever becomes of the answer, and keep little else alive', () => {
+test('copied ranges are unaffected by later changes to the source, and retain only small buffers', () => {
   const lengths = fc.array(fc.oneof(fc.nat({ max: 300 }), fc.nat({ max: 6_000 })), { maxLength: 60 });
   fc.assert(
     fc.property(lengths, fc.nat({ max: 9 }), (sizes, padding) => {
@@ -30,7 +30,7 @@ test('ranges keep their bytes whatever becomes of the answer, and keep little el
   );
 });
 
-test('ranges do not overlap: who changes one changes no other', () => {
+test('modifying one copied range does not affect others that share its buffer', () => {
   const copies = new Copies(new Uint8Array(100).fill(1), 100);
   const ranges = Array.from({ length: 10 }, (_, i) => copies.take(i * 10, 10));
   ranges[4]?.fill(9);
@@ -41,7 +41,7 @@ test('ranges do not overlap: who changes one changes no other', () => {
   assert.ok(new Set(ranges.map((range) => range.buffer)).size === 1);
 });
 
-test('a range that goes back, and a single one', () => {
+test('ranges can be copied out of order, and a range at the end of the source allocates only its own size', () => {
   const bytes = Uint8Array.from({ length: 50 }, (_, i) => i);
   const copies = new Copies(bytes, 50);
   assert.deepEqual([...copies.take(30, 3)], [30, 31, 32]);

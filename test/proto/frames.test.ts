@@ -1,4 +1,5 @@
-// Frames there and back, and against the generated FlatBuffers code, which knows nothing of the hand-written shapes.
+// Round-trip tests of the client frames. The hand-written encoders are also compared with the generated FlatBuffers
+// code.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
@@ -56,7 +57,7 @@ function batchFrame(
   return frame;
 }
 
-test('a header comes back as it was written', () => {
+test('any frame header decodes to the encoded values', () => {
   fc.assert(
     fc.property(fc.nat(255), u32, u32, u32, bytes, (kind, group, request, deadlineMs, body) => {
       const frame = frameOf(kind, group, request, deadlineMs, body);
@@ -66,7 +67,7 @@ test('a header comes back as it was written', () => {
   );
 });
 
-test('a header names the neighbour of its shard, unless that does not fit', () => {
+test("a header carries the neighboring shard's id if it fits in 24 bits, and zero otherwise", () => {
   for (const neighbour of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
     const frame = frameOf(255, 7, 8, 9, new Uint8Array(0));
     stampNeighbour(frame, neighbour);
@@ -75,7 +76,7 @@ test('a header names the neighbour of its shard, unless that does not fit', () =
   }
 });
 
-test('less than a header is refused', () => {
+test('a frame shorter than a header is rejected', () => {
   const frame = frameOf(1, 1, 1, 1, new Uint8Array(0));
   for (let n = 0; n < 16; n++)
     assert.throws(() => readFrameHeader(frame.subarray(0, n)), { code: 'ERAFT_BAD_REQUEST' });
@@ -83,7 +84,7 @@ test('less than a header is refused', () => {
 
 const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
-test('a batch built in bulk is what the schema says', () => {
+test('a command batch from the hand-written encoder is read correctly by the generated code', () => {
   fc.assert(
     fc.property(
       fc.array(command, { minLength: 1, maxLength: 20 }),
@@ -111,14 +112,14 @@ test('a batch built in bulk is what the schema says', () => {
         }
         const data = Buffer.concat(commands.flatMap((c) => [c.key, c.value]));
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), data);
-        assert.ok(body.length - 24 * commands.length - data.length <= 128, 'what stands around headers and data');
+        assert.ok(body.length - 24 * commands.length - data.length <= 128, 'the framing overhead is at most 128 bytes');
       },
     ),
     { numRuns: 100 },
   );
 });
 
-test('text becomes UTF-8, short and long', () => {
+test('short and long strings in a command are encoded as UTF-8', () => {
   const scratch = new CommandScratch();
   const long = 'ä€😀'.repeat(20_000);
   scratch.add(COMMAND.put, 0, 0, 'schlüssel', long);
@@ -130,13 +131,13 @@ test('text becomes UTF-8, short and long', () => {
   assert.equal(Buffer.from(decoded?.value ?? []).toString(), long);
 });
 
-test('a registration stands alone, without a session', () => {
+test('a registration frame has one command and no session', () => {
   const body = frameBody(registerFrame(SECRET));
   assert.deepEqual(decodeBatchHead(body), { session: 0, sequence: 0, acknowledged: 0, headers: 1 });
   assert.equal(decodeCommands(body)[0]?.kind, COMMAND.register);
 });
 
-test('a read built in bulk is what the schema says', () => {
+test('a read batch from the hand-written encoder is read correctly by the generated code', () => {
   fc.assert(
     fc.property(
       fc.array(bytes, { minLength: 1, maxLength: 50 }),
@@ -176,7 +177,7 @@ test('a read built in bulk is what the schema says', () => {
   );
 });
 
-test('scan requests there and back', () => {
+test('any scan request decodes to the encoded values', () => {
   const request = fc.record({
     linearizable: fc.boolean(),
     minRevision: u53,
@@ -200,7 +201,7 @@ test('scan requests there and back', () => {
   );
 });
 
-test('results, in one pass', () => {
+test('ResultReader returns each result of a valid batch in order', () => {
   const answer = resultBatch({
     status: 0,
     firstRevision: 7,
@@ -242,7 +243,7 @@ test('results, in one pass', () => {
   ]);
 });
 
-test('results that do not add up are refused before one is handed out', () => {
+test('an inconsistent result batch is rejected before any result is read', () => {
   const wrong = [
     { status: 7 },
     { count: 2, results: [{}] },
@@ -257,7 +258,7 @@ test('results that do not add up are refused before one is handed out', () => {
     assert.throws(() => new ResultReader(resultBatch(answer)), { code: 'ERAFT_BAD_REQUEST' }, JSON.stringify(answer));
 });
 
-test('entries, in one pass', () => {
+test('read results and scan pages return their entries in order, and inconsistent ones are rejected', () => {
   const { revision, entries } = decodeReadResult(
     readResult(12, [
       { present: true, value: Buffer.from('v'), revision: 3 },

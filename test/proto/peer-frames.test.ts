@@ -92,7 +92,7 @@ function headOf(frame: Uint8Array, tail = NOTHING): Uint8Array {
 
 const isMalformed = (error: unknown): boolean => EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST';
 
-test('Raft messages come back as they were sent, with their places in the tail', () => {
+test('Raft messages decode to the encoded values, with the offsets of their records in the frame tail', () => {
   fc.assert(
     fc.property(fc.array(outgoing, { maxLength: 20 }), (messages) => {
       const frame = encodeRaftFrame(messages);
@@ -107,7 +107,7 @@ test('Raft messages come back as they were sent, with their places in the tail',
   );
 });
 
-test('the hand-written Raft frame is the FlatBuffer of the schema', () => {
+test('Raft and forward frames from the hand-written encoders are read correctly by the generated code', () => {
   fc.assert(
     fc.property(fc.array(outgoing, { maxLength: 5 }), (messages) => {
       const table = RaftFrame.getRootAsRaftFrame(new ByteBuffer(headOf(encodeRaftFrame(messages))));
@@ -127,7 +127,7 @@ test('the hand-written Raft frame is the FlatBuffer of the schema', () => {
   assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
 });
 
-test('a damaged head fails its checksum, and without one decodes or is malformed: it never throws anything else', () => {
+test('a corrupt frame head fails its checksum, and decoding it anyway throws nothing but ERAFT_BAD_REQUEST', () => {
   fc.assert(
     fc.property(
       fc.array(outgoing, { maxLength: 4 }),
@@ -151,7 +151,7 @@ test('a damaged head fails its checksum, and without one decodes or is malformed
   );
 });
 
-test('any bytes as a head or as a prefix are decoded or malformed', () => {
+test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_REQUEST', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), fc.nat({ max: 1000 }), (bytes, tail) => {
       const attempts = [
@@ -173,7 +173,7 @@ test('any bytes as a head or as a prefix are decoded or malformed', () => {
   );
 });
 
-test('a hello and a membership come back as they were', () => {
+test('a peer hello and a group configuration decode to the encoded values', () => {
   const uid = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
   fc.assert(
     fc.property(
@@ -217,12 +217,12 @@ test('a hello and a membership come back as they were', () => {
   assert.deepEqual(decodeGroupConf(padded), conf);
 });
 
-test('a refusal comes back as it was', () => {
+test('a peer rejection decodes to the encoded values', () => {
   const refusal = { code: 'ERAFT_REPLICA_TWICE', about: 3, why: 'two of them' } as const;
   assert.deepEqual(decodePeerRefusal(headOf(encodePeerRefusal(refusal))), refusal);
 });
 
-test('one bit that changes in a forwarded request, its head or its prefix is noticed, whichever it is', () => {
+test('flipping any single bit of a forwarded request frame is detected', () => {
   const tail = Buffer.from('PUT key value');
   const frame = encodeForward(PEER_FRAME.forward, { request: 7, deadlineMs: 9 }, tail);
   numberPeerFrame(frame, 3);
@@ -239,7 +239,7 @@ test('one bit that changes in a forwarded request, its head or its prefix is not
   }
 });
 
-test('a prefix that promises too much is refused before anything is held for it', () => {
+test('a frame prefix with an excessive length is rejected before the body is read', () => {
   const frame = (length: number, headLength: number): Buffer => {
     const prefix = Buffer.alloc(PEER_PREFIX_BYTES);
     prefix.writeUInt32LE(length, 0);

@@ -1,4 +1,4 @@
-// docs/protocol.md states numbers: they are those of the code.
+// Checks that the numbers in docs/protocol.md match the code.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { FRAME } from '../../ts/proto/frame.js';
 
 const TEXT = readFileSync('docs/protocol.md', 'utf8');
 
-/** The cells of the table row that begins with `first`. */
+/** Returns the cells of the table row whose first cell is `first`. */
 function row(first: string): string[] {
   const line = TEXT.split('\n').find((text) => text.startsWith(`| ${first} |`));
   assert.ok(line, `no row '${first}' in docs/protocol.md`);
@@ -24,24 +24,24 @@ function count(n: number): string {
   return n.toLocaleString('en-US');
 }
 
-test('every kind of frame is in the table', () => {
+test('docs/protocol.md lists every frame kind with its number', () => {
   const named = [
     ...TEXT.matchAll(
-      /\| (\d+) \| (?:hello|cut|users|watch|changes|write|read|scan|status|close view|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|view closed|leader \(unasked\)|error) /g,
+      /\| (\d+) \| (?:hello|cross-shard snapshot|users|watch|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
     ),
   ];
   const kinds = named.map((match) => Number(match[1]));
   assert.deepEqual(new Set(kinds), new Set(Object.values(FRAME)));
 });
 
-test('every kind of command is in the table', () => {
+test('docs/protocol.md lists the command kinds with their numbers', () => {
   for (const name of ['put', 'append', 'delete', 'increment', 'deleteRange', 'transact', 'register'] as const) {
     assert.ok(TEXT.includes(`\n| ${COMMAND[name]} | ${name} |`), name);
   }
   assert.match(TEXT, new RegExp(`\\| ${COMMAND.revisionIs} … ${COMMAND.absent} \\| condition`));
 });
 
-test('the limits are those in force', () => {
+test('the limits in docs/protocol.md equal the limits in the code', () => {
   const limits: Record<string, string> = {
     'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB`,
     key: `${count(LIMITS.keyBytesMax)} bytes, at least 1`,
@@ -52,9 +52,9 @@ test('the limits are those in force', () => {
     'keys of a ReadBatch': count(LIMITS.readKeysMax),
     'entries, bytes of a page': `${count(LIMITS.scanPageEntriesMax)}, ${LIMITS.scanPageBytesMax / MiB} MiB`,
     'keys of one deleteRange': count(LIMITS.deleteRangeKeysMax),
-    'unanswered batches of a session': count(LIMITS.sessionWindow),
-    'unanswered write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
-    'calls that gather in a `Client`': `${count(LINKED_DEFAULTS.queueCommandsMax)}, ${LINKED_DEFAULTS.queueBytesMax / MiB} MiB`,
+    'pending batches of a session': count(LIMITS.sessionWindow),
+    'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
+    'queued calls in a `Client`': `${count(LINKED_DEFAULTS.queueCommandsMax)}, ${LINKED_DEFAULTS.queueBytesMax / MiB} MiB`,
     'stored results of one batch': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
   };
   for (const [what, most] of Object.entries(limits)) assert.equal(row(what)[1], most, what);

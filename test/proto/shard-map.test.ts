@@ -1,4 +1,4 @@
-// The map of shards there and back, and what is not one.
+// Encoding, decoding and validation of shard map frames.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareBytes } from '../../ts/base/bytes.js';
@@ -11,21 +11,21 @@ function mapOf(...shards: [start: string, group: number][]): ShardMap {
   return { number: 7, shards: shards.map(([start, group]) => ({ start: Buffer.from(start), group })) };
 }
 
-/** As it comes out at the other side, in types that can be compared. */
+/** Encodes and decodes the map. Returns each shard's start key in hex, with its group. */
 function told(map: ShardMap): [string, number][] {
   const there = decodeShardMap(frameBody(encodeShardMap(map, 1, 9)));
   assert.equal(there.number, map.number);
   return there.shards.map(({ start, group }) => [Buffer.from(start).toString('hex'), group]);
 }
 
-test('the frames name kind, group and request', () => {
+test('shard map requests and responses carry their kind, group and request id in the header', () => {
   const ask = readFrameHeader(encodeShardsRequest(5, 800));
   assert.deepEqual(ask, { kind: FRAME.shards, group: 1, request: 5, deadlineMs: 800 });
   const answer = readFrameHeader(encodeShardMap(mapOf(['', 1]), 3, 5));
   assert.deepEqual(answer, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: 0 });
 });
 
-test('every map arrives as it was', () => {
+test('any valid shard map decodes to the encoded values', () => {
   const start = fc.uint8Array({ minLength: 1, maxLength: 6, max: 3 });
   const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, number) => {
     const unique = new Map(starts.map((each) => [Buffer.from(each).toString('hex'), each]));
@@ -39,7 +39,7 @@ test('every map arrives as it was', () => {
   fc.assert(property);
 });
 
-test('100,000 shards fit a frame', () => {
+test('a map of 100,000 shards fits in one frame', () => {
   const shards = Array.from({ length: 100_000 }, (_, i) => ({
     start: Buffer.from(i === 0 ? '' : `customer:${String(i * 7_919).padStart(12, '0')}`),
     group: i + 2,
@@ -50,17 +50,17 @@ test('100,000 shards fit a frame', () => {
 });
 
 const NO_MAPS: Readonly<Record<string, ShardMap>> = {
-  'no shard': mapOf(),
-  'keys before the first shard': mapOf(['a', 1]),
-  'a start twice': mapOf(['', 1], ['a', 2], ['a', 3]),
-  'starts out of order': mapOf(['', 1], ['b', 2], ['a', 3]),
-  'a group with two shards': mapOf(['', 1], ['a', 2], ['b', 1]),
-  'no group': mapOf(['', 0]),
-  'a start longer than a key': mapOf(['', 1], ['a'.repeat(LIMITS.keyBytesMax + 1), 2]),
+  'no shards': mapOf(),
+  'a gap before the first shard': mapOf(['a', 1]),
+  'a duplicate start key': mapOf(['', 1], ['a', 2], ['a', 3]),
+  'unsorted start keys': mapOf(['', 1], ['b', 2], ['a', 3]),
+  'two shards for one group': mapOf(['', 1], ['a', 2], ['b', 1]),
+  'group id 0': mapOf(['', 0]),
+  'a start key above the key size limit': mapOf(['', 1], ['a'.repeat(LIMITS.keyBytesMax + 1), 2]),
 };
 
 for (const [what, map] of Object.entries(NO_MAPS)) {
-  test(`${what}: refused`, () => {
+  test(`a shard map with ${what} is rejected`, () => {
     assert.throws(() => decodeShardMap(frameBody(encodeShardMap(map, 1, 1))), { code: 'ERAFT_BAD_REQUEST' });
   });
 }

@@ -1,10 +1,11 @@
-// FastLogRejection (etcd-io/raft): how many questions a new leader needs to find where a follower's log agrees with its own.
+// Counts the probes that a new leader needs to find the last index at which a follower's log matches its own. Modelled
+// on FastLogRejection in etcd-io/raft.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Cluster, diskWith } from './harness.js';
 
-/** Every log up to this length and term that could be: terms never fall. */
+/** Returns every valid log up to the given length and term, as a non-decreasing list of terms. */
 function logs(length: number, term: number): number[][] {
   const found: number[][] = [[]];
   for (const log of found) {
@@ -14,12 +15,12 @@ function logs(length: number, term: number): number[][] {
   return found;
 }
 
-/** Could both have come from one history? What has the same index and term follows the same entries (Log Matching). */
+/** Returns whether two logs satisfy Log Matching: if they agree at an index, they agree at all earlier indexes. */
 function couldCoexist(a: readonly number[], b: readonly number[]): boolean {
   return a.every((term, i) => term !== b[i] || a.slice(0, i).every((earlier, at) => earlier === b[at]));
 }
 
-/** Replica 1 leads with `mine`, and brings replica 2 in line. Returns how often 2 refused. */
+/** Elects replica 1 and replicates its log to replica 2. Returns the number of appends that replica 2 rejected. */
 function refusals(mine: readonly number[], theirs: readonly number[]): number {
   const term = Math.max(...mine, ...theirs, 1);
   const hardState = { term, vote: 0, commit: 0 };
@@ -30,8 +31,8 @@ function refusals(mine: readonly number[], theirs: readonly number[]): number {
   cluster.heal();
   let refused = 0;
   for (let rounds = 0; cluster.node(1).progress()[1]?.match !== cluster.node(1).lastIndex; rounds++) {
-    assert.ok(rounds < 50, 'it never ends');
-    cluster.tick(1); // the first question was lost: the answer to a heartbeat brings the next
+    assert.ok(rounds < 50, 'the follower did not catch up within 50 rounds');
+    cluster.tick(1); // The first probe was dropped. A heartbeat reply triggers the next one.
     while (cluster.deliver(1, 2) > 0) {
       const replies = cluster.take(2, 1);
       refused += replies.filter((m) => m.type === 'appendReply' && !m.granted).length;
@@ -46,8 +47,8 @@ function refusals(mine: readonly number[], theirs: readonly number[]): number {
   return refused;
 }
 
-describe('fast back-up', () => {
-  test('a refusal skips a whole term: there are no more of them than terms that the follower has and the leader has not, and one', () => {
+describe('fast log backtracking', () => {
+  test('for any pair of logs, the follower rejects at most one append per conflicting term, plus one', () => {
     const all = logs(4, 4);
     let pairs = 0;
     for (const mine of all) {
@@ -58,13 +59,13 @@ describe('fast back-up', () => {
         const beyond = agree < 0 ? [] : theirs.slice(agree);
         const most = new Set(beyond).size + 1;
         const refused = refusals(mine, theirs);
-        assert.ok(refused <= most, `[${mine}] over [${theirs}]: ${refused} refusals, at most ${most}`);
+        assert.ok(refused <= most, `leader [${mine}], follower [${theirs}]: ${refused} rejections, expected at most ${most}`);
       }
     }
     assert.ok(pairs > 1_000, `${pairs}`);
   });
 
-  test('two logs that differ for a hundred entries of one term each agree after two questions', () => {
+  test('when 100 entries of one term conflict, the logs match after at most two rejections', () => {
     const common = [1, 1, 1];
     const mine = [...common, ...new Array<number>(100).fill(3)];
     const theirs = [...common, ...new Array<number>(100).fill(2)];

@@ -1,4 +1,4 @@
-// Quorums of joint configurations, held against the definition: a majority of each half.
+// Checks quorums of joint configurations against the definition: a majority of each of the two voter sets.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Configuration } from '../../ts/raft/configuration.js';
@@ -12,7 +12,7 @@ const majorityOf = (half: readonly number[], holds: (id: number) => boolean): bo
   half.length === 0 || half.filter(holds).length * 2 > half.length;
 
 describe('configuration', () => {
-  test('the highest value that a majority of each half has reached', () => {
+  test('for any configuration, quorumValue is the highest value that a majority of each voter set has reached', () => {
     fc.assert(
       fc.property(ids, maybeNone, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
         const reachedBy = (id: number): number => values[id] ?? 0;
@@ -24,7 +24,7 @@ describe('configuration', () => {
     );
   });
 
-  test('won by both halves, lost by one', () => {
+  test('a vote is won if both voter sets grant it, and lost if either set rejects it', () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 8, maxLength: 8 });
     fc.assert(
       fc.property(ids, maybeNone, votes, (voters, outgoing, voteOf) => {
@@ -40,7 +40,7 @@ describe('configuration', () => {
     );
   });
 
-  test('a change passes through both, unless the same vote before and after', () => {
+  test('a change that alters the voters enters a joint configuration, and a learner-only change does not', () => {
     const before = new Configuration({ voters: [3, 1, 2], outgoing: [], learners: [4] });
     const joint = before.towards({ voters: [1, 2, 4], learners: [] });
     assert.deepEqual(

@@ -1,5 +1,5 @@
-// Cases that others found the hard way: names and situations of etcd-io/raft's, raft-rs' and MIT's tests, as far as they
-// concern elections here. Those that read better as stories are in transcripts/.
+// Election edge cases, with the names and scenarios of tests in etcd-io/raft, raft-rs and the MIT 6.824 labs. Longer
+// scenarios are in transcripts/.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -8,7 +8,9 @@ import { Cluster, diskWith } from './harness.js';
 const roles = (cluster: Cluster) => [...cluster.members.values()].map((m) => m.node.role);
 const terms = (cluster: Cluster) => [...cluster.members.values()].map((m) => m.node.term);
 
-/** Followers forget that they heard a leader recently. */
+/**
+ * Ticks the given replicas for one election timeout, so that they stop ignoring vote requests in favour of a leader.
+ */
 function losePatience(cluster: Cluster, ...ids: number[]): void {
   for (const id of ids) for (let i = 0; i < 10; i++) cluster.node(id).tick();
 }
@@ -16,7 +18,7 @@ function losePatience(cluster: Cluster, ...ids: number[]): void {
 const patient = { electionJitter: () => 9 };
 
 describe('elections', () => {
-  test('LeaderElectionOverwriteNewerLogs: a newer term beats a longer log, and replaces it', () => {
+  test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
     const disk = (log: number[], term: number, vote: number) => diskWith(log, { term, vote, commit: 0 });
     const disks = { 1: disk([1], 1, 1), 2: disk([1], 1, 1), 3: disk([2], 2, 3), 4: disk([], 2, 3), 5: disk([], 2, 3) };
     const cluster = new Cluster({ voters: [1, 2, 3, 4, 5], disks, preVote: false });
@@ -32,7 +34,7 @@ describe('elections', () => {
     }
   });
 
-  test('CandidateSelfVoteAfterLostElection: the own vote, durable late, does not revive a lost candidacy', () => {
+  test('a self-vote that becomes durable after the election is lost has no effect (CandidateSelfVoteAfterLostElection)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], preVote: false, slowDisks: true });
     cluster.node(1).campaign();
     cluster.member(1).process();
@@ -51,7 +53,7 @@ describe('elections', () => {
     assert.deepEqual([cluster.node(1).role, cluster.node(1).leader], ['follower', 2]);
   });
 
-  test('CandidateDeliversPreCandidateSelfVoteAfterBecomingCandidate: a pre-vote is no vote', () => {
+  test('a pre-vote that arrives at a candidate is not counted as a vote (CandidateDeliversPreCandidateSelfVoteAfterBecomingCandidate)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     cluster.node(1).campaign();
     cluster.member(1).step({ type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true });
@@ -61,7 +63,7 @@ describe('elections', () => {
     assert.deepEqual([cluster.node(1).role, cluster.node(1).term], ['candidate', 1]);
   });
 
-  test('LeaderMsgAppSelfAckAfterTermChange: what becomes durable after leadership counts for nothing', () => {
+  test('an entry that becomes durable after the leader steps down does not advance the commit index (LeaderMsgAppSelfAckAfterTermChange)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true, preVote: false });
     cluster.elect(1);
     cluster.member(1).propose('x');
@@ -81,7 +83,7 @@ describe('elections', () => {
     assert.deepEqual([cluster.node(1).role, cluster.node(1).commit], ['follower', 1]);
   });
 
-  test('NodeWithSmallerTermCanCompleteElection: a replica two terms behind still helps to elect', () => {
+  test('a replica that is several terms behind can still complete a quorum for an election (NodeWithSmallerTermCanCompleteElection)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
     cluster.cut(3, 1);
     cluster.cut(3, 2);
@@ -97,7 +99,7 @@ describe('elections', () => {
     assert.deepEqual(terms(cluster), [4, 3, 4]);
   });
 
-  test('PreVoteWithSplitVote: two that ask at the same moment do not stop each other', () => {
+  test('when two replicas request pre-votes at the same time, one of them is elected (PreVoteWithSplitVote)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
     cluster.elect(1);
     cluster.isolate(1);
@@ -108,7 +110,7 @@ describe('elections', () => {
     assert.deepEqual(roles(cluster).slice(1), ['leader', 'follower']);
   });
 
-  test('MIT ReElection: no leader without a quorum; one again when it is back; the old one does no harm', () => {
+  test('no leader is elected without a quorum, and exactly one remains after the partition heals (MIT ReElection)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
     cluster.elect(1);
     cluster.isolate(1);
@@ -128,7 +130,7 @@ describe('elections', () => {
 });
 
 describe('check-quorum and pre-vote', () => {
-  test('LeaderSupersedingWithCheckQuorum: a follower of a live leader does not even answer', () => {
+  test('a follower with a live leader ignores vote requests until its election timeout (LeaderSupersedingWithCheckQuorum)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], preVote: false, ...patient });
     cluster.elect(1);
     cluster.node(3).campaign();
@@ -141,7 +143,7 @@ describe('check-quorum and pre-vote', () => {
     assert.equal(cluster.node(3).role, 'leader');
   });
 
-  test('FreeStuckCandidateWithCheckQuorum: a candidate in a higher term frees itself through the leader', () => {
+  test('a candidate stuck in a higher term makes the leader step down and can then win (FreeStuckCandidateWithCheckQuorum)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
     cluster.isolate(1);
@@ -151,14 +153,14 @@ describe('check-quorum and pre-vote', () => {
     cluster.heal();
     const leader = cluster.node(1);
     assert.equal(leader.role, 'leader');
-    // The heartbeat of the old term is answered with the new one, and the leader makes room.
+    // The candidate replies to the stale heartbeat with its higher term, and the leader steps down.
     cluster.tick(1);
     cluster.settle();
     assert.deepEqual([leader.role, leader.term], ['follower', cluster.node(3).term]);
     cluster.elect(3);
   });
 
-  test('PreVoteWithCheckQuorum: once a leader is gone, shielding it does not lock the others out', () => {
+  test('after the leader is isolated, a pre-vote succeeds once the followers time out (PreVoteWithCheckQuorum)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
     cluster.elect(1);
     cluster.isolate(1);
@@ -169,7 +171,7 @@ describe('check-quorum and pre-vote', () => {
     cluster.elect(2);
   });
 
-  test('etcd 8243: a replica with a higher term and a shorter log does not block elections', () => {
+  test('a replica with a higher term and a shorter log does not block elections (etcd#8243)', () => {
     const disks = {
       3: diskWith([], { term: 7, vote: 3, commit: 0 }),
       1: diskWith([1, 1], { term: 1, vote: 1, commit: 2 }),

@@ -1,4 +1,5 @@
-// Leadership that is handed over: who gets it, when, and what does not stop it. How it goes: transcripts/hand-over*.txt.
+// Leadership transfer: the choice of transferee, timing, and failure cases. The message flow is shown in
+// test/raft/transcripts/hand-over.txt.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -7,7 +8,7 @@ import { Cluster, CONFIG_DEFAULT } from './harness.js';
 
 const TICKS = CONFIG_DEFAULT.electionTicks;
 
-/** Replica 1 leads, and has heard how the others are. */
+/** Returns a cluster of five in which replica 1 is the leader and has received each follower's disk health. */
 function led(health: { readonly [id: number]: Health } = {}, slowDisks = false): Cluster {
   const ids = [1, 2, 3, 4, 5];
   const cluster = new Cluster({ voters: ids, slowDisks });
@@ -20,8 +21,8 @@ function led(health: { readonly [id: number]: Health } = {}, slowDisks = false):
 
 const leaderOf = (cluster: Cluster) => [...cluster.members.values()].find((m) => m.node.role === 'leader')?.id;
 
-describe('handing over', () => {
-  test('goes to the fittest follower, and never to one that could not win', () => {
+describe('leadership transfer', () => {
+  test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
     const after = (health: { readonly [id: number]: Health }) => {
       const cluster = led(health);
       cluster.node(1).handOver();
@@ -39,7 +40,7 @@ describe('handing over', () => {
     assert.equal(cluster.node(1).successor, 3);
   });
 
-  test('a full leader looks for one that has room; a stalled one for anybody who can lead', () => {
+  test('when all followers have full disks, a stalled leader transfers leadership and a full leader does not', () => {
     const allFull = { 2: 'full', 3: 'full', 4: 'full', 5: 'full' } as const;
     for (const [health, expected] of [
       ['full', 1],
@@ -52,11 +53,11 @@ describe('handing over', () => {
     }
   });
 
-  test('the successor is called when all that was proposed is committed and can be answered', () => {
+  test('the leader sends timeoutNow only after all its proposals are committed and locally durable', () => {
     const cluster = led({}, true);
     cluster.member(1).propose('x');
     cluster.node(1).handOver();
-    cluster.member(1).propose('gathered before');
+    cluster.member(1).propose('batched before the transfer');
     const called = () => cluster.take(1, 2).some((m) => m.type === 'timeoutNow');
     cluster.member(1).process();
     for (const id of [2, 3, 4, 5]) {
@@ -70,7 +71,7 @@ describe('handing over', () => {
     assert.equal(cluster.member(1).propose('too late'), 0);
   });
 
-  test('a disk that does not write what was proposed holds it up for half of the time', () => {
+  test("if the leader's own write is stuck, it sends timeoutNow after half an election timeout", () => {
     const cluster = led({}, true);
     cluster.member(1).propose('x');
     cluster.node(1).handOver();
@@ -91,10 +92,10 @@ describe('handing over', () => {
     assert.equal(leaderOf(cluster), 2);
   });
 
-  test('when nobody can ever take over, the leader leads nearly all of the time, and still goes when it is told to', () => {
+  test('if transfers keep failing, the leader backs off between attempts but still accepts an explicit request', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     cluster.elect(1);
-    cluster.member(1).propose('x'); // two disks have no room for it, so it is not committed
+    cluster.member(1).propose('x'); // Two of the three disks never complete this write, so it is not committed.
     cluster.node(1).setHealth('full');
     let away = 0;
     for (let tick = 0; tick < 100 * TICKS; tick++) {
@@ -108,24 +109,24 @@ describe('handing over', () => {
       if (cluster.node(1).successor !== 0) away += 1;
     }
     assert.equal(cluster.node(1).role, 'leader');
-    assert.ok(away > 0 && away < 10 * TICKS, `${away / TICKS} of 100 election timeouts`);
+    assert.ok(away > 0 && away < 10 * TICKS, `transfers were in progress for ${away / TICKS} of 100 election timeouts`);
     assert.equal(cluster.node(1).handOver(), true);
   });
 
-  test('is given up at once when the successor is lost', () => {
+  test('when the transferee becomes unreachable, the transfer is aborted and proposals resume', () => {
     const cluster = led();
     cluster.node(1).handOver();
     assert.equal(cluster.node(1).successor, 2);
     cluster.node(1).onUnreachable(2);
     assert.equal(cluster.node(1).successor, 0);
-    assert.notEqual(cluster.member(1).propose('goes on'), 0);
+    assert.notEqual(cluster.member(1).propose('accepted'), 0);
   });
 });
 
-describe('being told to stand', () => {
+describe('receiving timeoutNow', () => {
   const call = (from: number, term: number) => ({ type: 'timeoutNow', from, to: 2, term }) as const;
 
-  test('counts from the leader of this term alone', () => {
+  test("a follower ignores timeoutNow unless it comes from the current term's leader", () => {
     const cluster = led();
     for (const m of [call(3, 1), call(1, 0), call(3, 7)]) {
       cluster.member(2).step(m);
@@ -136,7 +137,7 @@ describe('being told to stand', () => {
     assert.equal(cluster.node(2).role, 'follower', 'term 7 has no leader yet');
   });
 
-  test('is of no use to one that must not stand', () => {
+  test('a follower with a stalled disk or with voting disabled ignores timeoutNow', () => {
     for (const hinder of [
       (c: Cluster) => c.node(2).setHealth('stalled'),
       (c: Cluster) => c.node(2).mayCampaign(false),
@@ -148,7 +149,7 @@ describe('being told to stand', () => {
     }
   });
 
-  test('other candidates are still ignored while a leader lives', () => {
+  test('a follower with a live leader ignores a vote request unless it is part of a transfer', () => {
     const cluster = led();
     const vote = { type: 'vote', from: 3, to: 2, term: 2, index: 9, logTerm: 1 } as const;
     cluster.member(2).step({ ...vote, handedOver: false });
@@ -158,7 +159,7 @@ describe('being told to stand', () => {
   });
 });
 
-test('the less fit a replica is, the longer it lets others stand first; but it is never barred', () => {
+test('a replica with worse disk health campaigns later, and one with a stalled disk does not campaign', () => {
   const patience = (health: Health) => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.node(1).setHealth(health);
@@ -176,7 +177,7 @@ test('the less fit a replica is, the longer it lets others stand first; but it i
   ]);
 });
 
-test('a majority without room is named, those that are away counting as such when somebody is full', () => {
+test('the leader reports full disks only if they, together with unreachable voters, block a quorum', () => {
   const cluster = new Cluster({ voters: [1, 2, 3] });
   cluster.elect(1);
   const heard = () => {

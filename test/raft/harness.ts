@@ -1,7 +1,8 @@
-// test/raft: what the core's tests share: a cluster of RaftNodes with a simulated disk each (member.ts), and links between them.
+// The test harness for the Raft core: a cluster of RaftNodes, each with a simulated disk (test/raft/member.ts), and the
+// links between them.
 //
-// A link keeps messages until they are delivered, in any order, dropped or repeated. Nothing happens by itself, so every test decides
-// every step.
+// A link queues messages until the test delivers, reorders, drops or duplicates them. Nothing runs in the background,
+// so the test controls every step.
 
 import assert from 'node:assert/strict';
 import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPoint } from '../../ts/raft/index.js';
@@ -11,21 +12,21 @@ export * from './member.js';
 
 export interface ClusterOptions extends Partial<Omit<RaftConfig, 'id'>> {
   readonly voters: readonly ReplicaId[];
-  /** Replicas that do not belong to the group, and may be taken in. */
+  /** Replicas that start outside the configuration and can be added later. */
   readonly spare?: readonly ReplicaId[];
-  /** false: a write is durable as soon as it is asked for. */
+  /** If true, a write stays pending until the test completes it. By default, writes are durable immediately. */
   readonly slowDisks?: boolean;
   readonly disks?: { readonly [id: ReplicaId]: Disk };
   readonly onEvent?: (event: Event) => void;
 }
 
-/** Members and the links between them. */
+/** The replicas of one Raft group and the links between them. */
 export class Cluster {
   readonly members = new Map<ReplicaId, Member>();
-  /** Sent and not delivered, by `from->to`, oldest first. */
+  /** Undelivered messages, oldest first, keyed by `from->to`. */
   readonly links = new Map<string, WireMessage[]>();
   readonly #cut = new Set<string>();
-  /** Changes of members that somebody has applied, by index, ascending. */
+  /** Configurations that some replica has applied, keyed by log index in ascending order. */
   readonly #committed = new Map<number, ConfState>();
   readonly #slowDisks: boolean;
 
@@ -48,7 +49,7 @@ export class Cluster {
 
   member(id: ReplicaId): Member {
     const member = this.members.get(id);
-    assert.ok(member, `no replica ${id}`);
+    assert.ok(member, `unknown replica ${id}`);
     return member;
   }
 
@@ -56,7 +57,7 @@ export class Cluster {
     return this.member(id).node;
   }
 
-  /** Takes the Readys of one member, and with instant disks completes what they ask for. */
+  /** Processes one replica's Readys. Unless disks are slow, also completes the resulting writes. */
   turn(id: ReplicaId): void {
     const member = this.member(id);
     member.process();
@@ -69,7 +70,7 @@ export class Cluster {
     this.member(id).process();
   }
 
-  /** Delivers what is on the link now, oldest first, each in a turn of its own. */
+  /** Delivers the link's queued messages, oldest first, each in its own turn. Returns their number. */
   deliver(from: ReplicaId, to: ReplicaId, count = Number.POSITIVE_INFINITY): number {
     const messages = this.take(from, to, count);
     for (const m of messages) {
@@ -79,15 +80,15 @@ export class Cluster {
     return messages.length;
   }
 
-  /** Takes messages off the link. */
+  /** Removes up to `count` messages from the link and returns them without delivering them. */
   take(from: ReplicaId, to: ReplicaId, count = Number.POSITIVE_INFINITY): WireMessage[] {
     return this.links.get(`${from}->${to}`)?.splice(0, count) ?? [];
   }
 
-  /** Messages and writes, until nothing is left to do. */
+  /** Delivers messages and completes writes until none are pending. */
   settle(): void {
     for (let rounds = 0, busy = true; busy; rounds++) {
-      assert.ok(rounds < 1000, 'the cluster never comes to rest');
+      assert.ok(rounds < 1000, 'the cluster did not stabilize within 1000 rounds');
       busy = false;
       for (const id of this.members.keys()) {
         this.turn(id);
@@ -101,7 +102,7 @@ export class Cluster {
     }
   }
 
-  /** Everything between `a` and `b` is lost from now on, what is on its way too. */
+  /** Drops all messages between `a` and `b`, including queued ones, until `heal` is called. */
   cut(a: ReplicaId, b: ReplicaId): void {
     for (const link of [`${a}->${b}`, `${b}->${a}`]) {
       this.#cut.add(link);
@@ -117,14 +118,14 @@ export class Cluster {
     for (const other of this.members.keys()) if (other !== id) this.cut(id, other);
   }
 
-  /** Elects `id`, and lets everybody hear of it. */
+  /** Makes `id` campaign, stabilizes the cluster, and asserts that `id` is the leader. */
   elect(id: ReplicaId): void {
     this.node(id).campaign();
     this.settle();
     assert.equal(this.node(id).role, 'leader', `replica ${id} was not elected`);
   }
 
-  /** Has a leader step down by itself: its disk stalls for a moment, while it reaches nobody. */
+  /** Makes a leader step down in its current term, by briefly stalling its disk while all followers are unreachable. */
   depose(id: ReplicaId): void {
     const { node } = this.member(id);
     for (const other of this.members.keys()) if (other !== id) node.onUnreachable(other);

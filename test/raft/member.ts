@@ -1,4 +1,5 @@
-// One RaftNode with a simulated disk, which completes writes in order, when told to; a crash forgets what it has not completed.
+// One RaftNode with a simulated disk. The disk completes writes in order when the test requests it, and a crash
+// discards the pending ones.
 
 import assert from 'node:assert/strict';
 import {
@@ -19,29 +20,29 @@ import {
   type SnapshotPoint,
 } from '../../ts/raft/index.js';
 
-/** An entry with what a host would know of it. */
+/** A log entry with its payload. The Raft core sees only the entry's metadata. */
 export interface Record extends Entry {
   readonly text: string;
 }
 
-/** An append as it is on the wire: with its records. */
+/** A message as it is sent between replicas: an append also carries its entries' payloads. */
 export type WireMessage = Message & { readonly records?: readonly Record[] };
 
 interface Write {
   readonly ready: Ready;
   readonly records: readonly Record[];
   readonly sends: WireMessage[];
-  /** Instead of all that: a snapshot takes the place of log and state machine. */
+  /** If set, this write replaces the log and the state machine with a snapshot instead of appending entries. */
   readonly install: SnapshotPoint | null;
 }
 
-/** What survives a crash. */
+/** The state that survives a crash. */
 export interface Disk {
   hardState: HardState;
   compacted: Record;
-  /** Who belongs to the group, as of `compacted`. */
+  /** The configuration at the index of `compacted`. */
   conf?: ConfState;
-  records: Record[]; // those after `compacted`
+  records: Record[]; // The entries after `compacted`.
 }
 
 export type Event =
@@ -63,7 +64,7 @@ export const CONFIG_DEFAULT = {
   blankBytes: ENTRY_BYTES,
 };
 
-/** A disk on which an entry of each of `terms` lies, from index 1 on. */
+/** Returns a disk whose log has one entry for each element of `terms`, starting at index 1. */
 export function diskWith(terms: readonly number[], hardState: HardState): Disk {
   const records = terms.map((term, i) => ({ index: i + 1, term, bytes: ENTRY_BYTES, text: '' }));
   return { hardState, compacted: { index: 0, term: 0, bytes: 0, text: '' }, records };
@@ -71,7 +72,7 @@ export function diskWith(terms: readonly number[], hardState: HardState): Disk {
 
 export const group = (...voters: readonly ReplicaId[]): ConfState => ({ voters, outgoing: [], learners: [] });
 
-/** As a host would find it whose store has nothing but what was compacted. */
+/** Returns the state recovered from `disk`, assuming that the state machine has applied only the compacted entries. */
 export function initialOf(disk: Disk, conf = group(1, 2, 3)): InitialState {
   const termRuns: [number, number][] = [];
   for (const { index, term } of disk.records) if (termRuns.at(-1)?.[1] !== term) termRuns.push([index, term]);
@@ -91,35 +92,35 @@ export function initialOf(disk: Disk, conf = group(1, 2, 3)): InitialState {
   };
 }
 
-/** `records` follow, and replace what is there from their first index on. */
+/** Appends `records` to `log`, first truncating any entries at or after their first index. */
 function overwrite(log: Record[], records: readonly Record[]): void {
   const first = records[0];
   if (first === undefined) return;
   const at = log.findIndex((r) => r.index === first.index);
   if (at >= 0) log.length = at;
-  assert.equal(first.index, (log.at(-1)?.index ?? first.index - 1) + 1, 'a log has no gaps');
+  assert.equal(first.index, (log.at(-1)?.index ?? first.index - 1) + 1, 'the append would leave a gap in the log');
   log.push(...records);
 }
 
-/** One replica: its core, its disk, and the part of a host that a core needs. */
+/** One replica: a Raft core, its simulated disk, and a minimal driver for its Readys. */
 export class Member {
   readonly config: RaftConfig;
   readonly disk: Disk;
   readonly #onEvent: (event: Event) => void;
-  readonly #conf: ConfState; // with which the group began
+  readonly #conf: ConfState;
   readonly #confOf: (point: SnapshotPoint) => ConfState;
   node: RaftNode;
   alive = true;
-  /** Not yet durable, oldest first. */
+  /** Writes that are not yet durable, oldest first. */
   writes: Write[] = [];
-  /** Durable, and the core does not know. */
+  /** Writes that are durable but not yet reported to the Raft core. */
   reports: (Persist | SnapshotPoint)[] = [];
-  /** Followers whose snapshot the core has asked for. */
+  /** Followers for which the Raft core has requested a snapshot. */
   needs = new Set<ReplicaId>();
-  /** The log as the core has it, with texts. */
+  /** The in-memory log with payloads, including entries that are not yet durable. */
   records: Record[] = [];
   applied = 0;
-  readonly #texts = new Map<string, string>(); // of proposals not yet in a Ready
+  readonly #texts = new Map<string, string>(); // Payloads that have not yet appeared in a Ready, keyed by "term/index".
 
   constructor(
     config: RaftConfig,
@@ -147,7 +148,10 @@ export class Member {
     return proposed.index;
   }
 
-  /** Begins to change who belongs to the group. The end of the change follows by itself: see `process`. */
+  /**
+   * Starts a membership change. Returns the reason if it is rejected, or null. `processReady` proposes the entry that
+   * leaves the joint configuration.
+   */
   change(wanted: Members): ChangeRefusal | 'not-leader' | null {
     const first = this.node.beginChange(wanted);
     if (typeof first === 'string') return first;
@@ -168,17 +172,20 @@ export class Member {
     this.node.step(entries === undefined ? message : ({ ...message, entries } as Append));
   }
 
-  /** Does what Readys say until none is left. Applies at once what may be applied. */
+  /** Handles Readys until none is left. Committed entries are applied immediately. */
   process(): void {
     for (let turns = 0; this.alive && this.node.hasReady(); turns++) {
-      assert.ok(turns < 100, `replica ${this.id} is never done`);
+      assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
       this.#take(this.node.ready());
       const last = this.node.endChange();
       if (last !== null) this.#proposeConf(last);
     }
   }
 
-  /** The oldest `count` writes reach the disk, and what waited for them leaves. The core hears of it in `report`. */
+  /**
+   * Makes the oldest `count` writes durable and sends the messages that waited for them. The Raft core is not notified
+   * until `notifyDurable`.
+   */
   complete(count = this.writes.length): void {
     for (const write of this.writes.splice(0, count)) {
       if (write.install !== null) this.#replace(write.install);
@@ -190,7 +197,7 @@ export class Member {
     }
   }
 
-  /** The oldest `count` reports of completed writes reach the core. */
+  /** Reports the oldest `count` completed writes to the Raft core. */
   report(count = this.reports.length): void {
     for (const done of this.reports.splice(0, count)) {
       if ('epoch' in done) this.node.onDurable(done);
@@ -198,7 +205,10 @@ export class Member {
     }
   }
 
-  /** What this replica applied lies with `to` as a snapshot, whose core hears of it. False: it would not help. */
+  /**
+   * Reports to the Raft core that follower `to` has received a snapshot at `index`. Returns false if that snapshot is
+   * no longer useful.
+   */
   offer(to: ReplicaId, index = this.applied): boolean {
     this.needs.delete(to);
     const offered = this.node.offerSnapshot(to, { index, term: this.node.termAt(index) });
@@ -216,10 +226,10 @@ export class Member {
   }
 
   /**
-   * Forgets everything that is not on the disk. Of the write that was interrupted, the hard state may have made it: it comes
-   * first, and frames may be cut anywhere.
+   * Discards all state that is not durable. With `interrupted`, the hard state of the oldest pending write survives: it
+   * is written first, and a write can be torn at any point.
    */
-  crash(interrupted?: 'after its hard state'): void {
+  crash(interrupted?: 'keep-hard-state'): void {
     const hardState = this.writes[0]?.ready.hardState;
     if (interrupted !== undefined && hardState) this.disk.hardState = hardState;
     this.alive = false;
@@ -240,7 +250,7 @@ export class Member {
     return new RaftNode(this.config, initialOf(this.disk, this.#conf));
   }
 
-  /** As the log on the disk says. */
+  /** Returns the configuration at `index` according to the durable log. */
   #confAt(index: number): ConfState {
     const recorded = this.disk.records.findLast((r) => r.conf !== undefined && r.index <= index);
     return recorded?.conf ?? this.disk.conf ?? this.#conf;
@@ -263,11 +273,11 @@ export class Member {
     if (ready.install !== null) this.writes.push({ ready, records: [], sends: [], install: ready.install });
   }
 
-  /** The snapshot that was being installed is found to be damaged, before anything was touched. */
+  /** Fails the pending snapshot install before it changes the disk, as if the file were corrupt. */
   failInstall(): void {
     const at = this.writes.findIndex((w) => w.install !== null);
     const [write] = this.writes.splice(at, at < 0 ? 0 : 1);
-    assert.ok(write?.install, `replica ${this.id} installs nothing`);
+    assert.ok(write?.install, `replica ${this.id} has no pending snapshot install`);
     for (const m of write.sends) this.#send(m);
     this.node.onInstallFailed(write.install.index);
   }
@@ -288,7 +298,7 @@ export class Member {
   #textOf(e: Entry, ready: Ready): string {
     const text = this.#texts.get(`${e.term}/${e.index}`);
     this.#texts.delete(`${e.term}/${e.index}`);
-    return text ?? (ready.blank?.index === e.index ? 'blank' : '');
+    return text ?? (ready.blank?.index === e.index ? 'noop' : '');
   }
 
   #onWire(m: Message): WireMessage {
@@ -301,7 +311,7 @@ export class Member {
   }
 }
 
-/** `members 1,2,4 learners 5`; while joint, `members 1,2,3 -> 1,2,4`. */
+/** Formats a configuration as `members 1,2,4 learners 5`, or as `members 1,2,3 -> 1,2,4` if it is joint. */
 export function confText({ voters, outgoing, learners }: ConfState): string {
   const from = outgoing.length === 0 ? '' : `${outgoing.join(',')} -> `;
   return `members ${from}${voters.join(',')}${learners.length === 0 ? '' : ` learners ${learners.join(',')}`}`;

@@ -1,5 +1,5 @@
-// Whoever speaks in a peer's name can say anything. Nothing of it may end a replica: what no honest one says is objected to, and
-// the rest is taken.
+// A faulty or malicious peer can send any message, and no message may crash a replica. validateMessage must reject each
+// message that would violate an invariant, and the Raft core must handle all others.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -16,7 +16,9 @@ const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
 const leader = { ...envelope, session: any, commit: any, truncatable: any, round: any };
 
-/** Entries as the host lets them pass: in order, of terms that rise, up to the message's. */
+/**
+ * Appends that pass the multi-Raft layer's checks: consecutive indexes, and non-decreasing terms up to the message's.
+ */
 const append: fc.Arbitrary<Message> = fc
   .record({ ...leader, index: any, logTerm: term, steps: fc.array(fc.nat({ max: 2 }), { maxLength: 5 }) })
   .map(({ steps, ...m }): Append => {
@@ -58,10 +60,10 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   }),
 );
 
-/** What the host does besides, between messages. */
+/** A message, or a local event that occurs between messages. */
 const event = fc.oneof(
   { weight: 8, arbitrary: message },
-  fc.constantFrom('tick', 'campaign', 'win', 'win', 'propose', 'read', 'restart', 'compact', 'lost', 'hand over'),
+  fc.constantFrom('tick', 'campaign', 'win', 'win', 'propose', 'read', 'restart', 'compact', 'disconnect', 'transfer'),
 );
 
 function happen(cluster: Cluster, what: Message | string): void {
@@ -80,12 +82,12 @@ function happen(cluster: Cluster, what: Message | string): void {
   } else if (what === 'compact') {
     const index = Math.min(member.applied, member.disk.records.at(-1)?.index ?? 0);
     if (!node.installing && index > member.disk.compacted.index) member.compact(index);
-  } else if (what === 'lost') node.onUnreachable(2);
+  } else if (what === 'disconnect') node.onUnreachable(2);
   else node.handOver();
   cluster.turn(1);
 }
 
-/** Replica 1 is elected, if it may be. */
+/** Makes replica 1 campaign, and grants it the pre-vote and the vote of replica 2. */
 function win(cluster: Cluster): void {
   const { node } = cluster.member(1);
   node.campaign();
@@ -94,7 +96,7 @@ function win(cluster: Cluster): void {
   node.step({ type: 'voteReply', from: 2, to: 1, term: node.term, granted: true });
 }
 
-test('no sequence of messages reaches an assertion', () => {
+test('no sequence of messages that pass validation violates an invariant', () => {
   const start = fc.record({ log: fc.array(fc.nat({ max: 1 }), { maxLength: 6 }), commit: fc.nat({ max: 6 }) });
   fc.assert(
     fc.property(start, fc.array(event, { maxLength: 40 }), ({ log, commit }, events) => {
@@ -108,7 +110,7 @@ test('no sequence of messages reaches an assertion', () => {
   );
 });
 
-describe('what is objected to', () => {
+describe('validateMessage', () => {
   const led = () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
@@ -123,17 +125,17 @@ describe('what is objected to', () => {
     ...o,
   });
 
-  test('a second leader of a term: to the leader, to its followers, and to one that led it before', () => {
+  test("a heartbeat from a second leader of a term is rejected by the term's leader, former leader and followers", () => {
     const cluster = led();
     assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
     assertGolden('heartbeat from a second leader', cluster.node(2).objection(beat(3, 2, 1)));
-    assert.throws(() => cluster.node(2).step(beat(3, 2, 1)), InvariantError, 'or it would end the replica');
+    assert.throws(() => cluster.node(2).step(beat(3, 2, 1)), InvariantError, 'without validation, the message violates an invariant');
     cluster.depose(1);
     assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
     assert.equal(cluster.node(1).objection(beat(3, 1, 2)), '');
   });
 
-  test('an acknowledgement of what was never sent, a round that was never asked, a session that never began', () => {
+  test('a reply with an unsent index, an unknown ReadIndex round or an unknown session is rejected', () => {
     const node = led().node(1);
     assert.equal(node.objection(alive({})), '');
     assertGolden('acknowledgement of an unsent index', node.objection(alive({ index: 2 })));
@@ -141,14 +143,14 @@ describe('what is objected to', () => {
     assertGolden('reply in an unknown session', node.objection(alive({ session: 9 })));
   });
 
-  test('a follower that was told numbers in the name of its leader follows again when the connection has ended', () => {
+  test('a follower that received a forged session and round resumes replication after the connection is reset', () => {
     const cluster = led();
     const { node } = cluster.member(2);
     node.step({ ...beat(1, 2, 1), session: 2 ** 50, round: 2 ** 50 } as Message);
     cluster.turn(2);
     const [poisoned] = cluster.take(2, 1);
     assert.ok(poisoned !== undefined);
-    assert.notEqual(cluster.node(1).objection(poisoned), ''); // for which the leader ends the connection
+    assert.notEqual(cluster.node(1).objection(poisoned), ''); // The leader would close the connection.
     for (const id of [1, 2]) cluster.node(id).onUnreachable(3 - id);
     cluster.settle();
     cluster.isolate(3);

@@ -5,7 +5,10 @@ import { Cluster, type ClusterOptions, ENTRY_BYTES } from './harness.js';
 const PER_TICK = 5 * ENTRY_BYTES;
 const KEEPS_UP = 4 * ENTRY_BYTES;
 
-/** Replica 1 leads; replica 3 has missed `count` entries and has just been found again, with nothing of them on its way. */
+/**
+ * Returns a cluster led by replica 1. Replica 3 has missed `count` entries and has just reconnected, with no appends in
+ * flight.
+ */
 function withLaggard(count: number, options: Partial<ClusterOptions> = {}): Cluster {
   const cluster = new Cluster({
     voters: [1, 2, 3],
@@ -27,8 +30,8 @@ function withLaggard(count: number, options: Partial<ClusterOptions> = {}): Clus
   return cluster;
 }
 
-describe('a follower far behind', () => {
-  test('gets so many bytes a tick, and the rest at once when it is nearly there', () => {
+describe('catch-up rate limit', () => {
+  test('a lagging follower receives a limited number of bytes per tick until it is nearly caught up', () => {
     const cluster = withLaggard(100);
     const lags: number[] = [];
     for (let ticks = 0; ticks < 40; ticks++) {
@@ -43,7 +46,7 @@ describe('a follower far behind', () => {
     assert.equal(lags.at(-1), 0);
   });
 
-  test('gains on a log that grows faster than that', () => {
+  test('a lagging follower catches up even if the log grows faster than the rate limit', () => {
     const cluster = withLaggard(100);
     for (let ticks = 0; ticks < 60; ticks++) {
       cluster.tick(1);
@@ -55,7 +58,7 @@ describe('a follower far behind', () => {
     assert.ok((cluster.node(1).lastIndex - cluster.node(3).lastIndex) * ENTRY_BYTES <= KEEPS_UP);
   });
 
-  test('is not held back when a majority needs it', () => {
+  test('a lagging follower is not rate limited when the quorum depends on it', () => {
     const cluster = withLaggard(100, { electionTicks: 4 });
     cluster.isolate(2);
     for (let ticks = 0; ticks < 12; ticks++) {

@@ -1,4 +1,5 @@
-// What the paper demands, section by section (Ongaro and Ousterhout 2014, §5.1 to §5.4). Reads: reads.test.ts.
+// The requirements of the Raft paper, by section (Ongaro and Ousterhout 2014, §5.1 to §5.4). Reads are covered in
+// reads.test.ts.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -38,14 +39,14 @@ function inRole(role: 'follower' | 'candidate' | 'leader'): Cluster {
 
 describe('§5.1 basics', () => {
   for (const role of ['follower', 'candidate', 'leader'] as const) {
-    test(`a ${role} that hears of a higher term enters it as a follower`, () => {
+    test(`a ${role} that receives a higher term becomes a follower in that term`, () => {
       const cluster = inRole(role);
       cluster.member(1).step(empty(2, 1, 9));
       assert.deepEqual([cluster.node(1).role, cluster.node(1).term, cluster.node(1).leader], ['follower', 9, 2]);
     });
   }
 
-  test('a request of a stale term is rejected, and its sender told the newer one', () => {
+  test('a request with a stale term is rejected with the current term', () => {
     const disks = { 1: diskWith([], { term: 5, vote: 0, commit: 0 }) };
     const cluster = three({ disks });
     cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 4, index: 9, logTerm: 4, handedOver: false });
@@ -57,7 +58,7 @@ describe('§5.1 basics', () => {
     }
   });
 
-  test('a reply of a stale term is ignored', () => {
+  test('a reply with a stale term is ignored', () => {
     const cluster = inRole('leader');
     const { term, lastIndex } = cluster.node(1);
     cluster.member(1).propose('x');
@@ -68,11 +69,11 @@ describe('§5.1 basics', () => {
 });
 
 describe('§5.2 leader election', () => {
-  test('replicas begin as followers', () => {
+  test('a new replica starts as a follower', () => {
     assert.equal(three().node(1).role, 'follower');
   });
 
-  test('a leader sends heartbeats to all, at each interval', () => {
+  test('a leader sends a heartbeat to every follower when the heartbeat interval elapses', () => {
     const cluster = inRole('leader');
     cluster.tick(1);
     for (const id of [2, 3])
@@ -83,7 +84,7 @@ describe('§5.2 leader election', () => {
   });
 
   for (const role of ['follower', 'candidate'] as const) {
-    test(`a ${role} that hears from nobody for an election timeout begins an election in a new term`, () => {
+    test(`a ${role} that receives no message for an election timeout starts an election in a new term`, () => {
       const cluster = inRole(role);
       const { term } = cluster.node(1);
       cluster.tick(1, 20);
@@ -95,7 +96,7 @@ describe('§5.2 leader election', () => {
     });
   }
 
-  test('a follower that hears from its leader stays one', () => {
+  test('a follower that receives regular appends does not campaign', () => {
     const cluster = inRole('follower');
     for (let tick = 0; tick < 50; tick++) {
       cluster.tick(1);
@@ -104,7 +105,7 @@ describe('§5.2 leader election', () => {
     assert.equal(cluster.node(1).role, 'follower');
   });
 
-  test('election timeouts are spread: each attempt draws its own', () => {
+  test('each jitter value gives a different election timeout, between one and two base timeouts', () => {
     const seen = new Set<number>();
     for (let jitter = 0; jitter < 10; jitter++) {
       const alone = three({ electionJitter: () => jitter });
@@ -115,9 +116,9 @@ describe('§5.2 leader election', () => {
     assert.deepEqual([...seen], [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
   });
 
-  // Every split of the votes, for one to five voters: granted, refused, silent.
+  // Covers one to five voters, with every combination of granted, rejected and missing votes.
   for (const size of [1, 2, 3, 4, 5]) {
-    test(`a candidate of ${size} leads with a majority, fails when none is left, and waits otherwise`, () => {
+    test(`with ${size} voters, a candidate wins with a quorum, loses when none is possible, and otherwise waits`, () => {
       const voters = Array.from({ length: size }, (_, i) => i + 1);
       for (let split = 0; split < 3 ** (size - 1); split++) {
         const cluster = new Cluster({ voters, ...PLAIN });
@@ -134,12 +135,12 @@ describe('§5.2 leader election', () => {
         }
         const majority = Math.floor(size / 2) + 1;
         const expected = granted >= majority ? 'leader' : refused > size - majority ? 'follower' : 'candidate';
-        assert.equal(cluster.node(1).role, expected, `${granted} granted, ${refused} refused of ${size}`);
+        assert.equal(cluster.node(1).role, expected, `${granted} granted and ${refused} rejected of ${size}`);
       }
     });
   }
 
-  test('one vote a term, first come, first served, and the same one again', () => {
+  test('a replica that has voted in a term grants its vote again only to the same candidate', () => {
     for (const [vote, asks, granted] of [
       [0, 2, true],
       [0, 3, true],
@@ -155,7 +156,7 @@ describe('§5.2 leader election', () => {
     }
   });
 
-  test('a candidate yields to a leader of its own term, or of a later one', () => {
+  test('a candidate becomes a follower when it receives an append with the same or a higher term', () => {
     for (const term of [1, 2]) {
       const cluster = inRole('candidate');
       cluster.member(1).step(empty(2, 1, term));
@@ -163,7 +164,7 @@ describe('§5.2 leader election', () => {
     }
   });
 
-  test('after a split vote a new election is won', () => {
+  test('after a split vote, an election in the next term succeeds', () => {
     const cluster = three();
     cluster.node(1).campaign();
     cluster.node(3).campaign();
@@ -178,7 +179,7 @@ describe('§5.2 leader election', () => {
 });
 
 describe('§5.3 log replication', () => {
-  test('a proposal is appended at the leader, and sent to all at once', () => {
+  test('a leader appends a proposal and sends it to all followers in the same turn', () => {
     const cluster = inRole('leader');
     const { lastIndex, term } = cluster.node(1);
     assert.equal(cluster.member(1).propose('x'), lastIndex + 1);
@@ -193,7 +194,7 @@ describe('§5.3 log replication', () => {
     }
   });
 
-  test('an entry is committed when a majority holds it, and not before', () => {
+  test('an entry is committed once a quorum has stored it, and not before', () => {
     for (const [size, ackers, commits] of [
       [1, 0, true],
       [3, 0, false],
@@ -217,16 +218,16 @@ describe('§5.3 log replication', () => {
     }
   });
 
-  test('a follower applies what the leader says is committed, in log order', () => {
+  test('when entries are committed, every replica applies them in log order', () => {
     const cluster = inRole('leader');
     for (const text of ['a', 'b', 'c']) cluster.member(1).propose(text);
     cluster.settle();
     for (const member of cluster.members.values()) {
-      assert.deepEqual([member.applied, member.disk.records.map((r) => r.text)], [4, ['blank', 'a', 'b', 'c']]);
+      assert.deepEqual([member.applied, member.disk.records.map((r) => r.text)], [4, ['noop', 'a', 'b', 'c']]);
     }
   });
 
-  test('committing an entry commits all before it, of earlier leaders too', () => {
+  test('committing an entry also commits all earlier entries, including those of previous terms', () => {
     for (const terms of [[], [2], [1, 2], [1]]) {
       const cluster = three({ disks: { 1: diskWith(terms, { term: 2, vote: 0, commit: 0 }) } });
       cluster.elect(1);
@@ -235,7 +236,7 @@ describe('§5.3 log replication', () => {
     }
   });
 
-  test('a follower refuses an append that follows an entry which it does not hold', () => {
+  test('a follower rejects an append if its log lacks the preceding entry', () => {
     for (const [index, logTerm, granted] of [
       [0, 0, true],
       [1, 1, true],
@@ -252,7 +253,7 @@ describe('§5.3 log replication', () => {
     }
   });
 
-  test('a conflicting entry is replaced, with all that follow it; an agreeing one never is', () => {
+  test('a follower truncates its log at a conflicting entry, and keeps matching entries', () => {
     const cases = [
       { index: 2, logTerm: 2, terms: [3], log: [1, 2, 3] },
       { index: 1, logTerm: 1, terms: [3, 4], log: [1, 3, 4] },
@@ -275,7 +276,7 @@ describe('§5.3 log replication', () => {
     }
   });
 
-  test('a leader brings every log of figure 7 in line with its own', () => {
+  test("each follower log of figure 7 converges to the leader's log", () => {
     const lead = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     const followers = [
       [1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -298,7 +299,7 @@ describe('§5.3 log replication', () => {
 });
 
 describe('§5.4 safety', () => {
-  test("a vote goes to a log that is as complete as the voter's, and to no other", () => {
+  test("a vote is granted only if the candidate's log is at least as up-to-date as the voter's", () => {
     const cases = [
       { log: [1], index: 1, logTerm: 1, granted: true },
       { log: [1], index: 2, logTerm: 1, granted: true },
@@ -318,13 +319,13 @@ describe('§5.4 safety', () => {
         assert.equal(
           reply !== undefined && 'granted' in reply && reply.granted,
           granted,
-          `${log} asked by ${logTerm}/${index}`,
+          `voter log [${log}], candidate's last entry ${logTerm}/${index}`,
         );
       }
     }
   });
 
-  test("only entries of the leader's own term are committed by counting", () => {
+  test("a quorum commits an entry directly only if it is from the leader's current term", () => {
     const disks = { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) };
     const cluster = three({ disks });
     cluster.node(1).campaign();
@@ -350,7 +351,7 @@ describe('§5.4 safety', () => {
     assert.equal(cluster.node(1).commit, 3);
   });
 
-  test('a leader never overwrites or removes entries of its own log', () => {
+  test('a leader that receives a stale append does not change its log', () => {
     const cluster = inRole('leader');
     cluster.member(1).propose('x');
     cluster.turn(1);

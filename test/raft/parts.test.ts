@@ -1,4 +1,4 @@
-// The parts of the core that are worth testing alone: each against a model that is too simple to be wrong.
+// Unit tests of the Raft core's data structures. Most are compared with a simple reference model.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -14,7 +14,7 @@ import { group } from './harness.js';
 const check = (property: fc.IProperty<never>) => fc.assert(property as fc.IProperty<unknown>, { numRuns: 300 });
 
 describe('quorum', () => {
-  test('reached: the largest value that a majority has, for any values (openraft 1802)', () => {
+  test('for any match indexes, quorumValue is the highest one that a majority has reached (openraft#1802)', () => {
     const values = fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 1, maxLength: 9 });
     check(
       fc.property(values, (matches) => {
@@ -27,7 +27,7 @@ describe('quorum', () => {
     );
   });
 
-  test('verdict: won with a majority, lost when the rest cannot make one', () => {
+  test('a vote is won with a majority, lost when a majority is impossible, and pending otherwise', () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 1, maxLength: 9 });
     check(
       fc.property(votes, (given) => {
@@ -46,10 +46,10 @@ describe('quorum', () => {
 });
 
 describe('log', () => {
-  /** A log as plain arrays. */
+  /** A reference model of the log as a plain array. */
   class Model {
     compacted = 0;
-    entries: { term: number; bytes: number }[] = []; // from index 1 on, compacted ones too
+    entries: { term: number; bytes: number }[] = []; // Starts at index 1, and includes compacted entries.
   }
 
   const step = fc.oneof(
@@ -63,7 +63,7 @@ describe('log', () => {
     },
     {
       weight: 1,
-      arbitrary: fc.record({ do: fc.constant('cut' as const), part: fc.double({ min: 0, max: 1, noNaN: true }) }),
+      arbitrary: fc.record({ do: fc.constant('truncate' as const), part: fc.double({ min: 0, max: 1, noNaN: true }) }),
     },
     {
       weight: 1,
@@ -71,7 +71,7 @@ describe('log', () => {
     },
   );
 
-  test('terms and sizes agree with plain arrays, through growth, truncation and compaction', () => {
+  test('after any sequence of appends, truncations and compactions, terms and sizes match the model', () => {
     check(
       fc.property(fc.array(step, { maxLength: 300 }), fc.integer({ min: 1, max: 200 }), (steps, bytesMax) => {
         const model = new Model();
@@ -84,7 +84,7 @@ describe('log', () => {
             model.entries.push({ term, bytes: s.bytes });
             terms.append(model.entries.length, term);
             totals.push(s.bytes);
-          } else if (s.do === 'cut') {
+          } else if (s.do === 'truncate') {
             model.entries.length = model.compacted + Math.floor(s.part * retained);
             terms.truncateAfter(model.entries.length);
             totals.truncateAfter(model.entries.length);
@@ -117,7 +117,7 @@ describe('log', () => {
     }
   }
 
-  test('a log that is opened knows every term and size', () => {
+  test('a log created from recovered state reports the term and size of every entry', () => {
     const log = new RaftLog({
       hardState: { term: 9, vote: 0, commit: 12 },
       compactedIndex: 10,
@@ -142,7 +142,7 @@ describe('log', () => {
     assert.deepEqual([log.commit, log.applicable, log.durable, log.last], [12, 12, 14, 14]);
   });
 
-  test('etcd 76f1249: a compacted entry matches nothing, not even term 0', () => {
+  test('a compacted index matches no term, not even term 0 (etcd 76f1249)', () => {
     const initial = { hardState: { term: 3, vote: 0, commit: 10 }, compactedIndex: 10, compactedTerm: 3 };
     const log = new RaftLog({ ...initial, termRuns: [], sizes: [], confs: [[0, group(1)]], appliedIndex: 10 });
     assert.deepEqual([log.holds(5, 0), log.holds(5, 3), log.holds(11, 0)], [false, false, false]);
@@ -150,7 +150,7 @@ describe('log', () => {
 });
 
 describe('inflights', () => {
-  test('bounded in messages and bytes, freed in order, through growth', () => {
+  test('the window is full at its message or byte limit, and has capacity again after acknowledgements', () => {
     const window = new Inflights(100, 1_000);
     for (let i = 1; i <= 100; i++) window.add(i, 1);
     assert.deepEqual([window.full, window.count, window.bytes], [true, 100, 100]);
@@ -168,7 +168,7 @@ describe('inflights', () => {
 describe('progress', () => {
   const fresh = (next: number) => new Progress(2, 1, next, new Inflights(4, 1_000));
 
-  test('a refusal is followed only if it is about the probe that is out', () => {
+  test('in probe state, a rejection is ignored unless it refers to the probe in flight', () => {
     const p = fresh(10);
     p.sent(12, 300);
     assert.equal(p.refuse(4, 3), false);
@@ -176,7 +176,7 @@ describe('progress', () => {
     assert.deepEqual([p.state, p.next, p.asksOnly], ['probe', 7, true]);
   });
 
-  test('a refusal of what has been acknowledged since is stale', () => {
+  test('in replicate state, a rejection at or below the match index is ignored', () => {
     const p = fresh(10);
     p.sent(12, 300);
     p.acknowledge(12);
@@ -188,7 +188,7 @@ describe('progress', () => {
     assert.deepEqual([p.state, p.next, p.asksOnly], ['probe', 13, false]);
   });
 
-  test('each refusal takes a probe back, so that probing ends', () => {
+  test('each rejection lowers the next index even if its hint is too high, so probing terminates', () => {
     for (let rejected = 9; rejected > 0; rejected = fresh(rejected + 1).next - 2) {
       const p = fresh(rejected + 1);
       p.sent(rejected, 0);
@@ -197,7 +197,7 @@ describe('progress', () => {
     }
   });
 
-  test('what travelled with a probe that matched is not sent again', () => {
+  test('when a probe is accepted, the entries that it carried are not sent again', () => {
     const p = fresh(10);
     p.sent(12, 300);
     p.acknowledge(9);
@@ -205,7 +205,7 @@ describe('progress', () => {
     assert.deepEqual([p.state, p.next, p.inflights.count, p.inflights.bytes], ['replicate', 13, 1, 300]);
   });
 
-  test('a heartbeat asks again for what made no progress since the one before', () => {
+  test('if the match index does not advance between two heartbeats, the leader sends another append', () => {
     const p = fresh(10);
     p.sent(9, 0);
     p.acknowledge(9);
@@ -221,7 +221,7 @@ describe('progress', () => {
     assert.equal(p.wants(10), false);
   });
 
-  test('a commit index is news as far as it concerns what the follower holds', () => {
+  test('a follower needs a commit update only if the update covers entries that it has acknowledged', () => {
     const p = fresh(10);
     p.sent(9, 0);
     p.acknowledge(9);

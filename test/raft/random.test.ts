@@ -1,4 +1,5 @@
-// Random clusters in random weather. Every step is checked (checker.ts); then the weather ends, and the cluster must serve.
+// A randomized test of the Raft core. Each run injects random faults and checks safety after every step (checker.ts).
+// It then removes all faults and checks that the cluster makes progress.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -11,15 +12,16 @@ import { Cluster, type Member, type WireMessage } from './harness.js';
 const SEEDS = 60;
 const STEPS = 1_500;
 const TICKS_TO_RECOVER = 200;
-/** Replicas that may come to belong to the group. */
+/** The number of additional replicas that membership changes can add. */
 const SPARE = 6;
 
+/** One run: a cluster with random settings, driven by a seeded PRNG. */
 class Storm {
   readonly cluster: Cluster;
   readonly checker: Checker;
   readonly #random: () => number;
   readonly #ids: readonly number[];
-  /** Has belonged to the group: nobody returns under an id that was used. */
+  /** Ids that have been in the configuration. An id is never reused. */
   readonly #used: Set<number>;
   readonly #changes: boolean;
   #proposed = 0;
@@ -57,7 +59,7 @@ class Storm {
     this.checker = new Checker(this.cluster);
   }
 
-  /** One thing happens, somewhere. */
+  /** Performs one random action, then checks safety. */
   step(): void {
     const member = this.cluster.member(this.#pick(this.#ids));
     this.#happen(member);
@@ -83,7 +85,7 @@ class Storm {
     else this.#crash(member);
   }
 
-  /** Any message of any link; sometimes it stays, to be delivered again. */
+  /** Delivers a random message, sometimes out of order. Sometimes it also stays queued, as a duplicate. */
   #deliver(): void {
     const link = this.#link();
     if (link === undefined) return;
@@ -114,7 +116,7 @@ class Storm {
     member.node.readIndex(this.#asked);
   }
 
-  /** Somebody comes to learn, a learner gets a vote, a voter leaves: one of these, or several at once. */
+  /** Proposes a random membership change that adds learners, promotes learners or removes voters. */
   #change(member: Member): void {
     if (member.node.role !== 'leader' || !this.#changes) return;
     const { voters, learners } = member.node.conf;
@@ -130,7 +132,10 @@ class Storm {
     for (const id of newcomers) this.#used.add(id);
   }
 
-  /** As a host would: nothing unapplied; and nothing that somebody may need, unless the log has grown too long. */
+  /**
+   * Compacts applied entries. It often ignores the compaction limit, as a node does when its log is too long, so that
+   * followers need snapshots.
+   */
   #compact(): void {
     const hard = this.#random() < 0.7;
     for (const member of this.cluster.members.values()) {
@@ -141,7 +146,7 @@ class Storm {
     }
   }
 
-  /** The hosts bring a snapshot from leader to follower, or do not; or what came is found to be damaged. */
+  /** Completes or fails the requested snapshot transfers, and sometimes fails a pending install. */
   #snapshot(): void {
     const dice = this.#random();
     for (const member of this.cluster.members.values()) {
@@ -156,7 +161,7 @@ class Storm {
     }
   }
 
-  /** Made some time ago, maybe. */
+  /** Offers a snapshot at the applied index, or an older one. */
   #offer(member: Member, to: number): void {
     const { firstIndex } = member.node;
     const index =
@@ -168,7 +173,7 @@ class Storm {
 
   #crash(member: Member): void {
     member.complete(Math.floor(this.#random() * (member.writes.length + 1)));
-    member.crash(this.#random() < 0.5 ? 'after its hard state' : undefined);
+    member.crash(this.#random() < 0.5 ? 'keep-hard-state' : undefined);
   }
 
   #link(): WireMessage[] | undefined {
@@ -180,7 +185,7 @@ class Storm {
     return from[Math.floor(this.#random() * from.length)] as T;
   }
 
-  /** The weather ends. A leader must be found, and what it is given must reach everybody. */
+  /** Removes all faults, and asserts that a leader is elected and replicates a proposal to all members. */
   recover(): void {
     this.cluster.heal();
     for (const member of this.cluster.members.values()) {
@@ -196,13 +201,14 @@ class Storm {
       this.checker.check();
       if (this.#serves()) return;
     }
-    assert.fail(`no service within ${TICKS_TO_RECOVER} ticks of fair weather`);
+    assert.fail(`no proposal was replicated within ${TICKS_TO_RECOVER} ticks after the faults ended`);
   }
 
   #serves(): boolean {
     const leader = [...this.cluster.members.values()].find((m) => m.alive && m.node.role === 'leader');
     if (leader === undefined) return false;
-    // Who is out need not know it. Without pre-votes it would stand for ever.
+    // Stop removed replicas. They may not know that they were removed, and without pre-vote they would disrupt the
+    // group forever.
     if (leader.node.confIsCommitted && !leader.node.conf.isJoint) {
       for (const m of this.cluster.members.values()) if (!leader.node.conf.includes(m.id)) m.crash();
     }
@@ -223,7 +229,7 @@ let installed = 0;
 let changes = 0;
 
 for (const seed of consecutiveSeeds(SEEDS)) {
-  test(`whatever the weather, Raft holds, seed ${seed}`, () => {
+  test(`under random faults, safety holds and the group recovers afterwards, seed ${seed}`, () => {
     const storm = new Storm(seed);
     for (let step = 0; step < STEPS; step++) storm.step();
     storm.recover();
@@ -234,10 +240,10 @@ for (const seed of consecutiveSeeds(SEEDS)) {
   });
 }
 
-test('the weather leaves room for work', () => {
+test('across all seeds, the runs exercise commits, reads, membership changes and snapshots', () => {
   const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
   assert.ok(sum(committed) > 10 * SEEDS, `${sum(committed)} entries committed in ${SEEDS} runs`);
-  assert.ok(sum(reads) > SEEDS, `${sum(reads)} reads answered in ${SEEDS} runs`);
-  assert.ok(changes > SEEDS / 3, `${changes} changes of members in ${SEEDS} runs`);
+  assert.ok(sum(reads) > SEEDS, `${sum(reads)} reads confirmed in ${SEEDS} runs`);
+  assert.ok(changes > SEEDS / 3, `${changes} membership changes in ${SEEDS} runs`);
   assert.ok(installed > SEEDS, `${installed} snapshots installed in ${SEEDS} runs`);
 });

@@ -1,10 +1,10 @@
-// Linearizable reads (Ongaro's thesis, §6.4), and the ways in which others got them wrong.
+// Linearizable reads with ReadIndex (Raft thesis, §6.4), including regression cases from other implementations.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Cluster } from './harness.js';
 
-/** A cluster, and what it has told about reads so far. */
+/** Returns a cluster, with arrays that collect its confirmed and aborted reads. */
 function observed() {
   const reads: (readonly [context: number, index: number])[] = [];
   const lost: number[] = [];
@@ -21,8 +21,8 @@ function observed() {
   return { reads, lost, cluster };
 }
 
-describe('thesis §6.4: reads without log entries', () => {
-  test('a leader answers after a majority has confirmed it, with what was committed when it was asked, at least', () => {
+describe('ReadIndex (thesis §6.4)', () => {
+  test('a read is confirmed at the commit index once a quorum has acknowledged its round', () => {
     const { cluster, reads } = observed();
     cluster.elect(1);
     cluster.node(1).readIndex(7);
@@ -33,7 +33,7 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.deepEqual(reads, [[7, 1]]);
   });
 
-  test('it waits until an entry of its own term is committed', () => {
+  test('a new leader delays reads until it has committed an entry in its term', () => {
     const { cluster, reads } = observed();
     cluster.node(1).campaign();
     cluster.turn(1);
@@ -49,7 +49,7 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.deepEqual(reads, [[7, 1]]);
   });
 
-  test('all reads of a turn share one round, carried by appends as well as by heartbeats', () => {
+  test('reads in the same turn share one round, which an append can carry', () => {
     const { cluster, reads } = observed();
     cluster.elect(1);
     for (const context of [7, 8, 9]) cluster.node(1).readIndex(context);
@@ -63,7 +63,7 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.deepEqual(reads, []);
   });
 
-  test('an answer to a round confirms only what was asked before it was sent', () => {
+  test('a reply confirms only the reads that were requested before its round was sent', () => {
     const { cluster, reads } = observed();
     cluster.elect(1);
     cluster.node(1).readIndex(7);
@@ -79,7 +79,7 @@ describe('thesis §6.4: reads without log entries', () => {
     ]);
   });
 
-  test('rounds are not reused by a later leadership: an old answer confirms nothing', () => {
+  test('a re-elected leader does not reuse the round numbers of its earlier term', () => {
     const { cluster, reads, lost } = observed();
     cluster.elect(1);
     cluster.node(1).readIndex(7);
@@ -95,7 +95,7 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.ok(question && 'round' in question && newer && 'round' in newer && newer.round > question.round);
   });
 
-  test('a follower refuses, and a lost leadership gives its reads up', () => {
+  test('a follower rejects reads, and a leader that steps down aborts its pending reads', () => {
     const { cluster, lost } = observed();
     assert.equal(cluster.node(2).readIndex(1), false);
     cluster.elect(1);
@@ -110,8 +110,8 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.deepEqual(lost, [7, 8]);
   });
 
-  // etcd-io/raft NodeReadIndexToOldLeader; reliability.md 54.
-  test('a leader that was deposed without knowing answers nothing', () => {
+  // Based on NodeReadIndexToOldLeader in etcd-io/raft.
+  test('a partitioned leader that has been replaced does not confirm reads', () => {
     const { cluster, reads, lost } = observed();
     cluster.elect(1);
     cluster.isolate(1);
@@ -124,8 +124,8 @@ describe('thesis §6.4: reads without log entries', () => {
     assert.deepEqual([reads, lost], [[], [7]]);
   });
 
-  // etcd-io/raft PR 397; reliability.md 57.
-  test('a context that is asked again is another question', () => {
+  // Based on etcd-io/raft#397.
+  test('a read that reuses a context is not confirmed by the reply to the earlier read', () => {
     const { cluster, reads } = observed();
     cluster.elect(1);
     cluster.node(1).readIndex(7);
@@ -146,7 +146,7 @@ describe('thesis §6.4: reads without log entries', () => {
     ]);
   });
 
-  test('replies of another session confirm nothing', () => {
+  test('a reply with a different session does not confirm a read', () => {
     const { cluster, reads } = observed();
     cluster.elect(1);
     cluster.node(1).readIndex(7);

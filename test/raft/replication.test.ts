@@ -1,12 +1,12 @@
-// Cases that others found the hard way: names and situations of etcd-io/raft's, raft-rs' and MIT's tests, as far as they
-// concern replication here. Those that read better as stories are in transcripts/.
+// Replication edge cases, with the names and scenarios of tests in etcd-io/raft, raft-rs and the MIT 6.824 labs. Longer
+// scenarios are in transcripts/.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Cluster } from './harness.js';
 
 describe('replication', () => {
-  test('UncommittedEntryLimit: a limit in bytes, which one entry may pass, and which commits free', () => {
+  test('one entry may exceed the uncommitted limit, and further proposals are rejected until it commits (UncommittedEntryLimit)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000 });
     cluster.elect(1);
     cluster.isolate(1);
@@ -19,7 +19,7 @@ describe('replication', () => {
     assert.ok(cluster.member(1).propose('fits', 1_000) > 0);
   });
 
-  test('raft-rs 5512: what an earlier leadership could not commit does not count against the limit of the next', () => {
+  test("uncommitted entries from a leader's earlier term do not count against its limit after re-election (raft-rs 5512)", () => {
     const loose = { preVote: false, checkQuorum: false };
     const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000, ...loose });
     cluster.elect(1);
@@ -38,14 +38,14 @@ describe('replication', () => {
     assert.ok(cluster.member(1).propose('fits', 1_000) > 0);
   });
 
-  test('proposals to anybody but the leader are refused (NodeProposeWaitDropped)', () => {
+  test('a replica that is not the leader rejects proposals (NodeProposeWaitDropped)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     assert.deepEqual(cluster.node(1).propose(100), { refused: 'not-leader' });
     cluster.elect(1);
     assert.deepEqual(cluster.node(2).propose(100), { refused: 'not-leader' });
   });
 
-  test('MsgAppRespWaitReset: a probe is answered once, and then entries flow', () => {
+  test('the leader sends no further append until its probe is acknowledged (MsgAppRespWaitReset)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
     cluster.node(1).onUnreachable(2);
@@ -72,7 +72,7 @@ describe('replication', () => {
     );
   });
 
-  test('LogReplicationWithReorderedMessage: a refusal overtaken by an acknowledgement moves nothing back', () => {
+  test("reordered and duplicated rejections do not move a follower's next index below its match index (LogReplicationWithReorderedMessage)", () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     for (const text of ['a', 'b', 'c']) {
@@ -95,7 +95,7 @@ describe('replication', () => {
     assert.equal(cluster.member(2).applied, 4);
   });
 
-  test('an acknowledgement that comes twice, or late, is harmless: match never goes back', () => {
+  test('a late or duplicated acknowledgement does not lower the match index', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.member(1).propose('a');
@@ -115,7 +115,7 @@ describe('replication', () => {
     );
   });
 
-  test('raft 349: a reply to an earlier relation with this replica is not taken for one to this', () => {
+  test('a reply from an earlier replication session does not advance the match index (raft 349)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.isolate(2);
@@ -135,7 +135,7 @@ describe('replication', () => {
     assert.equal(cluster.node(1).progress()[1]?.match, 1);
   });
 
-  test('replies from strangers are ignored', () => {
+  test('a reply from a non-member does not advance the commit index', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.member(1).propose('x');
@@ -154,7 +154,7 @@ describe('replication', () => {
     assert.equal(cluster.node(1).commit, 1);
   });
 
-  test('appends below what a follower has compacted are acknowledged, not refused (openraft 71a290cd)', () => {
+  test("an append below a follower's compacted index is acknowledged (openraft 71a290cd)", () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     for (const text of ['a', 'b', 'c']) cluster.member(1).propose(text);
@@ -175,7 +175,7 @@ describe('replication', () => {
     assert.deepEqual([cluster.node(2).epoch, cluster.node(2).lastIndex, cluster.node(2).termAt(1)], [0, 4, 0]);
   });
 
-  test('SlowFollowerAfterCompaction: a follower whose entries are gone is told so, and gets heartbeats only', () => {
+  test('a follower that needs compacted entries enters snapshot state and receives only heartbeats (SlowFollowerAfterCompaction)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], catchUpBytesMax: 100 });
     cluster.elect(1);
     cluster.isolate(3);
@@ -192,7 +192,7 @@ describe('replication', () => {
     assert.deepEqual([...new Set(types)], ['heartbeat']);
   });
 
-  test('an entry larger than an append, or than the window, still travels', () => {
+  test('an entry larger than the append limit and the in-flight limit is still replicated', () => {
     const cluster = new Cluster({ voters: [1, 2], appendBytesMax: 100, inflightBytesMax: 50, inflightMessagesMax: 1 });
     cluster.elect(1);
     for (let i = 0; i < 5; i++) cluster.member(1).propose(`${i}`, 1_000);
@@ -200,7 +200,7 @@ describe('replication', () => {
     assert.equal(cluster.member(2).applied, 6);
   });
 
-  test('BoundedLogGrowthWithPartition: a leader cut off stops growing its log', () => {
+  test('a partitioned leader stops appending at the uncommitted limit (BoundedLogGrowthWithPartition)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_600, checkQuorum: false });
     cluster.elect(1);
     cluster.isolate(1);
@@ -208,7 +208,7 @@ describe('replication', () => {
     assert.equal(cluster.node(1).lastIndex, 1 + 16);
   });
 
-  test('MIT Count: an idle second costs two messages per follower and heartbeat', () => {
+  test('an idle group exchanges two messages per follower and heartbeat (MIT Count)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     let messages = 0;
@@ -219,7 +219,7 @@ describe('replication', () => {
     assert.equal(messages, 10 * 2 * 2);
   });
 
-  test('MIT RPCBytes: a payload travels to each follower once', () => {
+  test('without faults, each payload is sent to each follower once (MIT RPCBytes)', () => {
     let bytes = 0;
     const cluster = new Cluster({
       voters: [1, 2, 3],

@@ -1,4 +1,4 @@
-// The rules that keep it safe, as far as they are the core's: 1, 2, 3, 4, 5 and 8. Each test fails when its rule is broken.
+// Tests of the numbered safety rules that the Raft core enforces: 1 to 5, and 8.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -8,7 +8,7 @@ import { group } from './member.js';
 
 const slow = (voters: number[]) => new Cluster({ voters, slowDisks: true, preVote: false });
 
-/** An append from `from` to replica 1. */
+/** Returns an append from `from` to replica 1, with one entry for each element of `terms`. */
 function append(o: { from: number; term: number; index: number; logTerm: number; terms: number[]; commit?: number }) {
   const records = o.terms.map((term, i) => ({ index: o.index + 1 + i, term, bytes: 100, text: '' }));
   const { from, term, index, logTerm, commit = 0 } = o;
@@ -19,13 +19,13 @@ function append(o: { from: number; term: number; index: number; logTerm: number;
 const acks = (cluster: Cluster, to: number) =>
   cluster.take(1, to).filter((m): m is AppendReply => m.type === 'appendReply' && m.granted);
 
-describe('rule 1: a term is asserted only when it is durable', () => {
-  test('no request leaves, and no vote is counted, before the candidate has its term on disk', () => {
+describe('safety rule 1: a term is asserted only once it is durable', () => {
+  test('a candidate does not request or count votes until its term is durable', () => {
     const cluster = slow([1, 2, 3]);
     cluster.node(1).campaign();
     cluster.member(1).process();
     assert.equal(cluster.links.size, 0);
-    // Grants that could only come of an earlier life are not enough, though they are all it needs.
+    // These grants could only be replies to requests from before a restart. They form a quorum, but must not count yet.
     for (const from of [2, 3]) {
       cluster.member(1).step({ type: 'voteReply', from, to: 1, term: 1, granted: true });
     }
@@ -36,7 +36,7 @@ describe('rule 1: a term is asserted only when it is durable', () => {
     assert.equal(cluster.node(1).role, 'leader');
   });
 
-  test('the report of an earlier term does not make a candidate durable', () => {
+  test("a durability notification for an earlier term does not make a candidate's current term durable", () => {
     const cluster = slow([1, 2, 3]);
     cluster.node(1).campaign();
     cluster.member(1).process();
@@ -49,16 +49,16 @@ describe('rule 1: a term is asserted only when it is durable', () => {
     assert.equal(cluster.node(1).role, 'leader');
   });
 
-  test('the report of a term does not make the vote durable that was given later in it', () => {
+  test('a durability notification for a term does not cover a vote that was cast later in that term', () => {
     const disks = { 1: diskWith([1], { term: 1, vote: 0, commit: 0 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
-    // A candidate that is refused brings the term; a better one of the same term gets the vote.
+    // The first candidate is rejected but raises the term. The second has a longer log and receives the vote.
     cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 2, index: 0, logTerm: 0, handedOver: false });
     cluster.member(1).process();
     cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, handedOver: false });
     cluster.member(1).process();
     cluster.complete(1, 1);
-    // It asks again: the promise is made, and must not be repeated before the disk knows of it.
+    // The request is repeated. The second grant must also wait until the vote is durable.
     cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, handedOver: false });
     cluster.member(1).process();
     const granted = () => cluster.take(1, 3).filter((m) => m.type === 'voteReply' && m.granted).length;
@@ -67,7 +67,7 @@ describe('rule 1: a term is asserted only when it is durable', () => {
     assert.equal(granted(), 2);
   });
 
-  test('a vote leaves when it is durable, and survives a crash', () => {
+  test('a vote is sent only once it is durable, and still holds after a crash', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 1, index: 0, logTerm: 0, handedOver: false });
     cluster.member(1).process();
@@ -81,7 +81,7 @@ describe('rule 1: a term is asserted only when it is durable', () => {
     assert.deepEqual(cluster.take(1, 3), [{ type: 'voteReply', from: 1, to: 3, term: 1, granted: false }]);
   });
 
-  test('a term that was left before its Ready takes its requests along', () => {
+  test('a candidate that learns of a higher term before its Ready drops its vote requests', () => {
     const cluster = slow([1, 2, 3]);
     cluster.node(1).campaign();
     cluster
@@ -96,8 +96,8 @@ describe('rule 1: a term is asserted only when it is durable', () => {
   });
 });
 
-describe('rule 2: a success ack carries min(own durable, highest index proven to match this leader in this term)', () => {
-  test('not what is only proven', () => {
+describe('safety rule 2: an acknowledgement covers only entries that are durable and match the current leader', () => {
+  test('entries that match the leader are not acknowledged until they are durable', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1, 1] }));
     cluster.member(1).process();
@@ -109,10 +109,10 @@ describe('rule 2: a success ack carries min(own durable, highest index proven to
     );
   });
 
-  test('not what is only durable', () => {
+  test('durable entries are not acknowledged until they are known to match the leader', () => {
     const disks = { 1: diskWith([1, 1, 1, 1, 1], { term: 1, vote: 0, commit: 0 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks });
-    // The old suffix 3..5 is on disk, and nobody knows yet whether it is this leader's.
+    // Entries 3 to 5 are durable, but are not yet known to match this leader's log.
     cluster.member(1).step(append({ from: 2, term: 2, index: 2, logTerm: 1, terms: [] }));
     cluster.turn(1);
     assert.deepEqual(
@@ -130,7 +130,7 @@ describe('rule 2: a success ack carries min(own durable, highest index proven to
     assert.equal(cluster.node(1).commit, 2);
   });
 
-  test('what matched the leader of an earlier term says nothing about this one', () => {
+  test('entries that matched the previous leader are not acknowledged to a new leader', () => {
     const disks = { 1: diskWith([1, 1], { term: 1, vote: 0, commit: 0 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks });
     cluster.member(1).step(append({ from: 2, term: 2, index: 2, logTerm: 1, terms: [2, 2] }));
@@ -148,11 +148,12 @@ describe('rule 2: a success ack carries min(own durable, highest index proven to
   });
 });
 
-describe('rule 3: a durable completion names (log epoch, group, term, index)', () => {
-  test('a report of an earlier epoch is ignored, be it of the same term', () => {
+describe('safety rule 3: a durability notification names its log epoch, group, term and index', () => {
+  test('a notification from an earlier log epoch is ignored, even in the same term', () => {
     const disks = { 1: diskWith([1, 1, 1, 1, 1], { term: 1, vote: 0, commit: 0 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
-    // Term 2 is asked to be written over the old log of 5; then entries 4 and 5 are replaced, in term 2 still.
+    // The hard state for term 2 is submitted while the log has 5 entries. Entries 4 and 5 are then replaced in the same
+    // term.
     cluster
       .member(1)
       .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 0, truncatable: 0, round: 0 });
@@ -165,7 +166,7 @@ describe('rule 3: a durable completion names (log epoch, group, term, index)', (
     assert.equal(acks(cluster, 2).at(-1)?.index, 5);
   });
 
-  test('a report of an earlier term is ignored; the one that entering the new term asks for covers the log', () => {
+  test("a notification from an earlier term is ignored, and the new term's notification covers the whole log", () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1, 1], commit: 2 }));
     cluster.member(1).process();
@@ -177,7 +178,7 @@ describe('rule 3: a durable completion names (log epoch, group, term, index)', (
     assert.deepEqual([acks(cluster, 3).at(-1)?.index, cluster.member(1).applied], [2, 2]);
   });
 
-  test('reports may come late, out of order, or not at all if a later one does', () => {
+  test('when notifications are reordered, the newer one takes effect and the older one is ignored', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1] }));
     cluster.member(1).process();
@@ -194,8 +195,8 @@ describe('rule 3: a durable completion names (log epoch, group, term, index)', (
   });
 });
 
-describe('rule 4: apply <= min(commit, own durable)', () => {
-  test('an entry that the others committed waits for our disk', () => {
+describe('safety rule 4: applied index <= min(commit index, local durable index)', () => {
+  test('a committed entry is not applied until it is locally durable', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1, 1], commit: 2 }));
     cluster.member(1).process();
@@ -205,33 +206,33 @@ describe('rule 4: apply <= min(commit, own durable)', () => {
     assert.equal(cluster.member(1).applied, 2);
   });
 
-  test('the core refuses to hear of more', () => {
+  test('onApplied throws for an index that is not locally durable', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1], commit: 1 }));
     cluster.member(1).process();
     assert.throws(() => cluster.node(1).onApplied(1), InvariantError);
   });
 
-  test('the commit index on disk never covers entries that are not', () => {
+  test('after a torn write, the persisted commit index does not cover entries that were lost', () => {
     const disks = { 1: diskWith([1, 1, 1], { term: 1, vote: 0, commit: 1 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
     cluster.member(1).step(append({ from: 2, term: 2, index: 1, logTerm: 1, terms: [2, 2], commit: 3 }));
     cluster.member(1).process();
-    // The hard state makes it to the disk and the entries that replace 2 and 3 do not.
-    cluster.member(1).crash('after its hard state');
+    // The hard state reaches the disk, but the entries that replace 2 and 3 do not.
+    cluster.member(1).crash('keep-hard-state');
     cluster.member(1).restart();
     assert.deepEqual([cluster.node(1).term, cluster.node(1).commit], [2, 1]);
   });
 
-  test('a store ahead of its log is refused', () => {
+  test('the constructor throws if the applied index is beyond the end of the log', () => {
     const disk = diskWith([1, 1], { term: 1, vote: 0, commit: 2 });
     const config = { ...CONFIG_DEFAULT, id: 1 };
     assert.throws(() => new RaftNode(config, { ...initialOf(disk), appliedIndex: 3 }), InvariantError);
   });
 });
 
-describe('rule 5: the log is never truncated past what anybody needs', () => {
-  test('the least durable match of all members holds it, on the leader and on those it tells', () => {
+describe('safety rule 5: the log is not compacted past entries that are still needed', () => {
+  test('while a follower lags, the compaction limit of all replicas stays at its match index', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.tick(1);
@@ -254,7 +255,7 @@ describe('rule 5: the log is never truncated past what anybody needs', () => {
     );
   });
 
-  test('a follower frees no more than it knows to be committed', () => {
+  test("a follower's compaction limit does not exceed its own commit index", () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster
       .member(1)
@@ -262,7 +263,7 @@ describe('rule 5: the log is never truncated past what anybody needs', () => {
     assert.equal(cluster.node(1).truncatable, 0);
   });
 
-  test('an acknowledgement that is not durable does not free it: the leader waits for its own disk too', () => {
+  test("the compaction limit does not pass the leader's own durable index, even for committed entries", () => {
     const cluster = slow([1, 2, 3]);
     cluster.elect(1);
     cluster.member(1).propose('x');
@@ -275,7 +276,7 @@ describe('rule 5: the log is never truncated past what anybody needs', () => {
     assert.deepEqual([cluster.node(1).commit, cluster.node(1).truncatable], [2, 1]);
   });
 
-  test('nothing is compacted that was not applied', () => {
+  test('onCompacted throws for an index that is not applied', () => {
     const cluster = slow([1, 2, 3]);
     cluster.member(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1], commit: 0 }));
     cluster.member(1).process();
@@ -284,7 +285,7 @@ describe('rule 5: the log is never truncated past what anybody needs', () => {
   });
 });
 
-describe('rule 8: a pause is not evidence', () => {
+describe("safety rule 8: a process pause is not evidence of a peer's failure", () => {
   test('a follower does not campaign in the tick after a pause', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     for (let i = 0; i < 100; i++) cluster.node(1).tick(true);
@@ -293,7 +294,7 @@ describe('rule 8: a pause is not evidence', () => {
     assert.equal(cluster.node(1).role, 'preCandidate');
   });
 
-  test('a leader does not judge its quorum in the tick after a pause, and gives it a whole window', () => {
+  test('after a pause, a leader waits a full check-quorum window before it steps down', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], electionTicks: 4 });
     cluster.elect(1);
     cluster.tick(1, 4 + 3);
@@ -304,11 +305,11 @@ describe('rule 8: a pause is not evidence', () => {
     assert.equal(cluster.node(1).role, 'follower');
   });
 
-  test('a leader whose sync hangs steps down, and does not campaign while it does', () => {
+  test('a leader with a stalled fsync steps down, and does not campaign until the disk recovers', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.isolate(1);
-    cluster.node(1).setHealth('stalled'); // it would have another one lead, but that one never hears of it
+    cluster.node(1).setHealth('stalled'); // The leader starts a transfer, but cannot reach the transferee.
     cluster.tick(1, CONFIG_DEFAULT.electionTicks);
     assert.equal(cluster.node(1).role, 'follower');
     cluster.tick(1, 100);
@@ -319,7 +320,7 @@ describe('rule 8: a pause is not evidence', () => {
     assert.equal(cluster.node(1).role, 'preCandidate');
   });
 
-  test('a candidate whose sync hangs is none', () => {
+  test('a candidate with a stalled fsync becomes a follower, even if it receives a quorum of votes', () => {
     const cluster = slow([1, 2, 3]);
     cluster.node(1).campaign();
     cluster.member(1).process();
@@ -330,14 +331,14 @@ describe('rule 8: a pause is not evidence', () => {
   });
 });
 
-test('a leader counts the record of the members that it remembers as committed, and nothing behind it', () => {
+test('a new leader commits up to its persisted committed configuration entry, and no further', () => {
   const found = initialOf(diskWith([1, 1, 1, 1], { term: 1, vote: 0, commit: 2 }));
   const node = new RaftNode({ ...CONFIG_DEFAULT, id: 1, preVote: false }, { ...found, confs: [[3, group(1, 2, 3)]] });
   node.campaign();
   const { persist } = node.ready();
   assert.ok(persist !== null);
   node.onDurable(persist);
-  assert.equal(node.commit, 2, 'only a leader is sure to hold that very record');
+  assert.equal(node.commit, 2, 'only a leader is guaranteed to have that exact entry');
   node.step({ type: 'voteReply', from: 2, to: 1, term: 2, granted: true });
   assert.deepEqual([node.role, node.ready().applyUpTo], ['leader', 3]);
 });

@@ -1,6 +1,6 @@
-// Snapshots, as far as they are the core's: what a leader asks for, and what becomes of a follower's log and promises. Cases
-// of etcd-io/raft's raft_snap_test.go and raft_test.go (Restore…), raft-rs and openraft that need a close look; those that
-// read better as stories are in transcripts/snapshot-*.txt.
+// Snapshots in the Raft core: when a leader requests one, and how installing one affects a follower's log and
+// acknowledgements. Includes cases from etcd-io/raft (raft_snap_test.go, and the Restore tests of raft_test.go),
+// raft-rs and openraft. Longer scenarios are in transcripts/snapshot-*.txt.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -13,7 +13,10 @@ const state = (cluster: Cluster, id: number) =>
     .progress()
     .find((p) => p.id === id)?.state;
 
-/** 1 leads, 3 was away, and what it needs is gone: 3 is known to be alive again, and waits for a snapshot. */
+/**
+ * Returns a cluster led by replica 1, in which replica 3 has reconnected and needs a snapshot because the entries that
+ * it missed were compacted.
+ */
 function lacking(options: Partial<ClusterOptions> = {}): Cluster {
   const cluster = new Cluster({ voters: [1, 2, 3], catchUpBytesMax: 100, ...options });
   cluster.elect(1);
@@ -29,13 +32,13 @@ function lacking(options: Partial<ClusterOptions> = {}): Cluster {
   return cluster;
 }
 
-/** As a leader of `term` would say it to replica 1. */
+/** Returns a snapshot message from the leader of `term` to replica 1. */
 function snapshot(o: { from: number; term: number; index: number; logTerm: number; round?: number }): SnapshotMessage {
   return { type: 'snapshot', to: 1, session: 1, commit: o.index, truncatable: 0, round: 0, ...o };
 }
 
-describe('a leader whose log does not reach back', () => {
-  test('asks once, sends no entries meanwhile, and goes on with entries afterwards (SendingSnapshotSetPendingSnapshot)', () => {
+describe('a leader that has compacted entries that a follower needs', () => {
+  test('requests one snapshot, and pauses appends until it is installed (SendingSnapshotSetPendingSnapshot)', () => {
     const cluster = lacking();
     cluster.member(1).needs.clear();
     cluster.member(1).propose('d');
@@ -51,7 +54,7 @@ describe('a leader whose log does not reach back', () => {
     assert.equal(cluster.member(3).applied, 6);
   });
 
-  test('asks again when nothing came of it, and not before the follower has answered (SnapshotFailure, SnapshotAbort)', () => {
+  test("requests a new snapshot after a failure, but only after the follower's next reply (SnapshotFailure, SnapshotAbort)", () => {
     const cluster = lacking();
     cluster.member(1).needs.clear();
     cluster.node(1).snapshotFailed(3);
@@ -62,7 +65,7 @@ describe('a leader whose log does not reach back', () => {
     assert.deepEqual([...cluster.member(1).needs], [3]);
   });
 
-  test('a fully compacted leader still helps a follower that has nothing (openraft#1828)', () => {
+  test('sends a snapshot to an empty follower even if its whole log is compacted (openraft#1828)', () => {
     const disks = {
       1: diskWith([1, 1, 1], { term: 1, vote: 1, commit: 3 }),
       2: diskWith([1, 1, 1], { term: 1, vote: 1, commit: 3 }),
@@ -82,14 +85,14 @@ describe('a leader whose log does not reach back', () => {
     assert.equal(cluster.member(3).applied, 4);
   });
 
-  test('an acknowledgement of an earlier leadership never counts', () => {
+  test('ignores a snapshot acknowledgement from its previous term', () => {
     const cluster = lacking({ preVote: false, checkQuorum: false });
     cluster.member(1).offer(3);
     cluster.turn(1);
     cluster.deliver(1, 3);
     const acks = cluster.take(3, 1);
     assert.ok(acks.some((m) => m.type === 'appendReply' && m.granted && m.index === 4));
-    cluster.isolate(3); // with an empty disk in its place, say
+    cluster.isolate(3); // For example, because its disk is being replaced with an empty one.
     cluster.depose(1);
     cluster.elect(1);
     for (const m of acks) cluster.member(1).step(m);
@@ -103,7 +106,7 @@ describe('a leader whose log does not reach back', () => {
     );
   });
 
-  test('a session that was not given is not listened to', () => {
+  test('ignores a reply with an unknown session', () => {
     const cluster = lacking();
     const reply = {
       type: 'appendReply',
@@ -119,25 +122,25 @@ describe('a leader whose log does not reach back', () => {
     assert.equal(state(cluster, 3), 'snapshot');
   });
 
-  test('what it cuts is held by those for whom it is kept, also by one that a snapshot has just helped', () => {
+  test('lowers its compaction limit again once the follower has installed the snapshot', () => {
     const cluster = lacking();
     for (let i = 0; i < 3; i++) cluster.member(1).propose(`${i}`, 20);
     cluster.turn(1);
     cluster.deliver(1, 2);
     cluster.deliver(2, 1);
-    assert.equal(cluster.node(1).truncatable, 7, 'nothing is kept for one that needs a snapshot anyhow');
+    assert.equal(cluster.node(1).truncatable, 7, 'no entries are retained for a follower that needs a snapshot');
     cluster.member(1).offer(3, 4);
     cluster.turn(1);
     cluster.deliver(1, 3);
     cluster.deliver(3, 1, 1);
-    assert.equal(cluster.node(1).truncatable, 4, '5 to 7 are on their way');
+    assert.equal(cluster.node(1).truncatable, 4, 'entries 5 to 7 are in flight and must be retained');
     cluster.settle();
     assert.equal(cluster.node(1).truncatable, 7);
   });
 });
 
-describe('a follower that gets one', () => {
-  test('applies nothing more until it is installed, however far the commit index gets', () => {
+describe('a follower that receives a snapshot', () => {
+  test('applies no entries during the install, even if the commit index advances', () => {
     const disks = { 1: diskWith([1, 1, 1], { term: 1, vote: 0, commit: 1 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
     const one = cluster.member(1);
@@ -149,7 +152,7 @@ describe('a follower that gets one', () => {
     one.step({ type: 'heartbeat', ...told, commit: 3 });
     one.process();
     assert.equal(one.node.commit, 3);
-    assert.equal(one.applied, 1, 'the store is being replaced');
+    assert.equal(one.applied, 1, 'nothing is applied while the store is being replaced');
     one.failInstall();
     one.process();
     assert.equal(one.applied, 3);
@@ -160,7 +163,7 @@ describe('a follower that gets one', () => {
     assert.deepEqual([one.node.firstIndex, one.node.termAt(9), one.node.logBytes], [10, 1, 0]);
   });
 
-  test('reports about the log that it replaced say nothing of the new one', () => {
+  test('ignores durability notifications for the log that the snapshot replaced', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     const one = cluster.member(1);
     const records = [1, 2, 3].map((index) => ({ index, term: 1, bytes: 100, text: '' }));
@@ -195,12 +198,12 @@ describe('a follower that gets one', () => {
       records: [{ ...records[0], index: 7 } as never],
     });
     one.process();
-    assert.equal(one.node.durableIndex, 6, 'not before its own report');
+    assert.equal(one.node.durableIndex, 6, 'entry 7 is not durable before its own notification');
     cluster.complete(1);
     assert.equal(one.node.durableIndex, 7);
   });
 
-  test('keeps its vote and term, and writes no hard state for it', () => {
+  test('keeps its term and vote, and does not write a new hard state', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true, preVote: false, checkQuorum: false });
     const one = cluster.member(1);
     one.step({ type: 'vote', from: 3, to: 1, term: 5, index: 0, logTerm: 0, handedOver: false });
@@ -218,7 +221,7 @@ describe('a follower that gets one', () => {
     assert.deepEqual(cluster.take(1, 2), [{ type: 'voteReply', from: 1, to: 2, term: 5, granted: false }]);
   });
 
-  test('takes one at a time: another one that comes meanwhile is not begun (raft-rs#417)', () => {
+  test('ignores a second snapshot while the first is being installed (raft-rs#417)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     const one = cluster.member(1);
     for (const index of [6, 8]) {
@@ -233,7 +236,7 @@ describe('a follower that gets one', () => {
     assert.equal(one.node.lastIndex, 8);
   });
 
-  test('repeats read rounds while it installs', () => {
+  test('acknowledges ReadIndex rounds during the install', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     const one = cluster.member(1);
     one.step(snapshot({ from: 2, term: 1, index: 6, logTerm: 1, round: 3 }));
@@ -248,7 +251,7 @@ describe('a follower that gets one', () => {
     assert.equal(one.node.installing, true);
   });
 
-  test('its host reports what was asked, and nothing else', () => {
+  test('throws if onInstalled reports an index that is not being installed', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     assert.throws(() => cluster.node(1).onInstalled(6, group(1, 2, 3)), InvariantError);
     cluster.member(1).step(snapshot({ from: 2, term: 1, index: 6, logTerm: 1 }));

@@ -1,9 +1,10 @@
-// A leader tells those at once who made the last majority, and the others when its host releases what was withheld.
+// Thrifty replication: a leader sends immediately to the followers that formed the last quorum, and to the deferred
+// followers when flushDeferred is called.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Cluster } from './harness.js';
 
-/** 1 leads, and 2 has answered first. */
+/** Returns a cluster with thrifty replication in which replica 1 is the leader and replica 2 replied first. */
 function thrifty(voters = [1, 2, 3]): Cluster {
   const cluster = new Cluster({ voters, isThrifty: () => true });
   cluster.elect(1);
@@ -28,11 +29,11 @@ function answer(cluster: Cluster, follower: number): void {
   cluster.deliver(follower, 1);
 }
 
-/** Those to whom something is on its way. */
+/** Returns the followers that have undelivered messages from the leader. */
 const told = (cluster: Cluster): number[] =>
   [2, 3, 4, 5].filter((id) => (cluster.links.get(`1->${id}`)?.length ?? 0) > 0);
 
-test('entries go to as many as a majority needs, and to the others later, in one append', () => {
+test('entries go to a quorum immediately, and to the deferred followers in one append on flush', () => {
   const cluster = thrifty([1, 2, 3, 4, 5]);
   let last = 0;
   for (let i = 0; i < 3; i++) {
@@ -50,7 +51,7 @@ test('entries go to as many as a majority needs, and to the others later, in one
   assert.ok(!cluster.node(1).withholds);
 });
 
-test('who answers first after a release takes the place of who is slow', () => {
+test('a deferred follower that acknowledges first after a flush replaces the slower follower', () => {
   const cluster = thrifty();
   const index = propose(cluster);
   release(cluster);
@@ -61,7 +62,7 @@ test('who answers first after a release takes the place of who is slow', () => {
   assert.deepEqual(told(cluster), [3]);
 });
 
-test('reads ask a majority alone; who is quick with them is not chosen for entries by that', () => {
+test('a ReadIndex round goes only to a quorum, which is chosen independently of the quorum for entries', () => {
   const cluster = thrifty();
   cluster.node(1).readIndex(1);
   cluster.turn(1);
@@ -77,7 +78,7 @@ test('reads ask a majority alone; who is quick with them is not chosen for entri
   assert.deepEqual(told(cluster), [2]);
 });
 
-test('nobody is spared after a heartbeat, a broken connection or a call to take over; nor of much', () => {
+test('a heartbeat, a disconnect, a leadership transfer or a large entry flushes deferred entries', () => {
   const causes: Record<string, (cluster: Cluster) => unknown> = {
     heartbeat: (cluster) => cluster.tick(1, 2),
     broken: (cluster) => cluster.node(1).onUnreachable(2),

@@ -1,23 +1,41 @@
-// Runs a transcript: blocks of commands, a line ----, and what they must cause.
+// The interpreter for the files in test/raft/transcripts. A transcript is a series of blocks. Each block has commands,
+// a line `----`, and the expected output. A log entry is written as term/index.
 //
-//   cluster voters=1,2,3 [spare=4,5] [leader=1 term=2 last=4] [disks=slow] [election=10] [jitter=0] [prevote=off] [checkquorum=off]
-//           [inflight=2] [inflight-bytes=n] [append-bytes=n] [uncommitted=n] [catch-up=n]
-//   log 1 terms=1,1,4 [term=4] [vote=0] [commit=0]     what lies on the disk of 1; before the cluster's first step
-//   members 1 1,2,4 [learners=5]   the leader changes who belongs to the group; the last record of a change follows by itself
-//   propose 1 "x" ["y" …] · campaign 1 · tick 1 [n] · pause 1 · read 1 7 · compact 1 5 · unreachable 1 2
-//   offer 1 3 [index]   the host of 3 holds a snapshot of 1, whole (of what 1 has applied); snapshot-failed 1 3   it never will
-//   stray 1->3 snapshot 7 [term=2]   a snapshot message that got lost on the way and is delivered now
-//   install-failed 3    … and finds it damaged when it is to be installed
-//   depose 1   it steps down by itself · health 1 well|doubtful|full|stalled · hand-over 1 · may-campaign 1 on|off
-//   deliver 1->2 [n]   the n oldest messages, else all · newest 1->2   the newest one first · repeat 1->2   without taking it
-//   durable 1 [n]      the oldest writes of 1 reach its disk, and its core hears of it
-//   durable-unreported 1 n · report 1 [n]   … or hears of it later
-//   drop 1->2 [n] · cut 1 2 · heal · crash 1 · restart 1
-//   a + b              two commands in one turn
-//   settle [quiet]     until nothing moves; quiet tells only what becomes of the replicas, not how
-//   state [1] · progress 1 · logs · links
-//
-// Entries take 100 bytes. Disks are instant unless they are slow: then a write waits for `durable`.
+// ```text
+// Setup
+//   log 1 terms=1,1,4 [term=4] [vote=0] [commit=0]   Sets the initial disk of replica 1. Must precede `cluster`.
+//   cluster voters=1,2,3 [non-members=4,5] [leader=1 term=2 last=4] [disks=slow] [election=10] [heartbeat=1]
+//           [jitter=0] [prevote=off] [checkquorum=off] [inflight=n] [inflight-bytes=n] [append-bytes=n]
+//           [uncommitted=n] [catch-up=n] [catch-up-per-tick=n]
+// Local events
+//   propose 1 "x" ["y" ...]       Proposes entries of 100 bytes each.
+//   members 1 1,2,4 [learners=5]  Starts a membership change. The joint configuration is left automatically.
+//   read 1 7                      Requests a ReadIndex read with context 7.
+//   tick 1 [n]                    Ticks n times.
+//   pause 1                       Ticks once, as the first tick after a process pause.
+//   campaign 1, step-down 1, transfer-leadership 1, voting 1 on|off, compact 1 5, crash 1, restart 1
+//   health 1 <value>              Sets the disk health to a value of HEALTH.
+//   unreachable 1 2               Reports to 1 that its connection to 2 was reset.
+//   lost-log 1 2                  The same, and also reports that 2 has lost acknowledged entries.
+// Snapshots
+//   offer-snapshot 1 3 [index]    Reports to 1 that 3 has received its snapshot (default: at the applied index).
+//   snapshot-failed 1 3           Reports to 1 that the transfer to 3 failed.
+//   install-failed 3              Fails the pending install on 3.
+//   inject 1->3 snapshot 7 [term=2]   Delivers a snapshot message as if it had been delayed.
+// Network
+//   deliver 1->2 [n], drop 1->2 [n]   Delivers or drops the n oldest messages (default: all).
+//   deliver-newest 1->2           Delivers the newest message out of order.
+//   duplicate 1->2                Delivers all messages and also keeps them queued.
+//   partition 1 2 [3 ...], heal   Disconnects 1 from the listed replicas; restores all links.
+// Disks (writes are instant unless disks=slow)
+//   durable 1 [n]                 Completes the n oldest writes (default: all) and notifies the Raft core.
+//   durable-unreported 1 n        Completes them without the notification.
+//   notify-durable 1 [n]          Delivers the n oldest notifications (default: 1).
+// Control and output
+//   a + b                         Runs two commands in one turn.
+//   stabilize [quiet]             Runs until nothing is pending. `quiet` omits messages and writes.
+//   state [1], progress 1, logs, links   Print replica states, a leader's progress, logs and queued messages.
+// ```
 
 import assert from 'node:assert/strict';
 import type { Health } from '../../ts/raft/index.js';
@@ -25,12 +43,12 @@ import { entryText, linksText, logText, messageText, progressText, stateText } f
 import { Cluster, type ClusterOptions, type Disk, diskWith, type Event, type Member } from './harness.js';
 
 interface Block {
-  readonly head: readonly string[]; // comments and commands, as they stand
+  readonly head: readonly string[]; // The comment and command lines, verbatim.
   readonly commands: readonly string[];
   readonly expected: readonly string[];
 }
 
-/** Splits a transcript. Blocks end with an empty line after their output. */
+/** Splits a transcript into blocks, which are separated by empty lines. */
 export function parse(text: string): Block[] {
   const blocks: Block[] = [];
   for (const part of text.trim().split(/\n{2,}/)) {
@@ -46,7 +64,7 @@ export function parse(text: string): Block[] {
   return blocks;
 }
 
-/** The transcript with the output that its commands cause now. */
+/** Runs the transcript's commands and returns the transcript with their actual output. */
 export function run(text: string): string {
   const story = new Story();
   const told = parse(text).map((block) => {
@@ -86,9 +104,9 @@ class Story {
       return;
     }
     const cluster = this.#cluster;
-    assert.ok(cluster, `a cluster comes first: ${command}`);
+    assert.ok(cluster, `the cluster command must come before: ${command}`);
     const act = COMMANDS[verb];
-    assert.ok(act, `no such command: ${command}`);
+    assert.ok(act, `unknown command: ${command}`);
     const id = Number(words[0]);
     this.#quiet = words.at(-1) === 'quiet';
     act({ cluster, id, words, tell: (...lines) => this.#output.push(...lines) });
@@ -117,7 +135,7 @@ class Story {
     const cluster = new Cluster({
       ...configOf(o),
       voters,
-      spare: list(o.spare),
+      spare: list(o['non-members']),
       slowDisks: this.#slow,
       disks: this.#disks,
       onEvent: (e) => this.#tell(e),
@@ -128,7 +146,7 @@ class Story {
     for (const member of cluster.members.values()) this.#known.set(member.id, changeable(member));
   }
 
-  /** Disks on which the election of `term` makes the entry `last`. */
+  /** Prepares the disks so that the next election is for `term` and its no-op entry has index `last`. */
   #preset(voters: number[], term: number, last: number): void {
     for (const id of voters) {
       const terms = new Array<number>(last - 1).fill(term - 1);
@@ -148,12 +166,12 @@ class Story {
     }
     if (e.records.length > 0 && !this.#quiet) this.#output.push(`${id}: append ${e.records.map(entryText).join(', ')}`);
     for (const { context, index } of ready.reads) this.#output.push(`${id}: read ${context} at ${index}`);
-    for (const context of ready.readsLost) this.#output.push(`${id}: read ${context} lost`);
+    for (const context of ready.readsLost) this.#output.push(`${id}: read ${context} aborted`);
     for (const to of ready.needSnapshot) this.#output.push(`${id}: needs a snapshot for ${to}`);
     if (ready.install !== null) this.#output.push(`${id}: install ${ready.install.term}/${ready.install.index}`);
   }
 
-  /** What a reader wants to know without asking: role, term, commit. */
+  /** Prints the replica's role, term and commit index if they changed since they were last printed. */
   #tellChange(member: Member): void {
     const now = changeable(member);
     if (this.#known.get(member.id) === now) return;
@@ -165,7 +183,7 @@ class Story {
 function changeable(member: Member): string {
   if (!member.alive) return 'crashed';
   const { role, term, leader, commit } = member.node;
-  const whom = role === 'follower' ? ` of ${leader === 0 ? 'nobody' : leader}` : '';
+  const whom = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
   const applied = member.applied === commit ? '' : ` applied=${member.applied}`;
   return `${role}${whom} term=${term} commit=${commit}${applied}`;
 }
@@ -177,32 +195,32 @@ interface Act {
   readonly tell: (...lines: string[]) => void;
 }
 
-/** What a command does, and says. The Readys it causes are taken afterwards, by all replicas. */
+/** The command handlers. After each command line, all replicas process their Readys. */
 const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
   propose: ({ cluster, id, words, tell }) => {
     for (const word of words.slice(1)) {
-      if (cluster.member(id).propose(word.replaceAll('"', '')) === 0) tell(`${id}: refuses ${word}`);
+      if (cluster.member(id).propose(word.replaceAll('"', '')) === 0) tell(`${id}: rejects ${word}`);
     }
   },
   members: ({ cluster, id, words, tell }) => {
     const { learners } = options(words.slice(2));
     const refusal = cluster.member(id).change({ voters: list(words[1]), learners: list(learners) });
-    if (refusal !== null) tell(`${id}: refuses, ${refusal}`);
+    if (refusal !== null) tell(`${id}: rejects change: ${refusal}`);
   },
   campaign: ({ cluster, id }) => cluster.node(id).campaign(),
   tick: ({ cluster, id, words }) => cluster.tick(id, Number(words[1] ?? 1)),
   pause: ({ cluster, id }) => cluster.node(id).tick(true),
   read: ({ cluster, id, words, tell }) => {
     for (const word of words.slice(1)) {
-      if (!cluster.node(id).readIndex(Number(word))) tell(`${id}: refuses read ${word}`);
+      if (!cluster.node(id).readIndex(Number(word))) tell(`${id}: rejects read ${word}`);
     }
   },
   compact: ({ cluster, id, words }) => cluster.member(id).compact(Number(words[1])),
-  offer: ({ cluster, id, words, tell }) => {
+  'offer-snapshot': ({ cluster, id, words, tell }) => {
     const index = words[2] === undefined ? undefined : Number(words[2]);
-    if (!cluster.member(id).offer(Number(words[1]), index)) tell(`${id}: no longer of use to ${words[1]}`);
+    if (!cluster.member(id).offer(Number(words[1]), index)) tell(`${id}: snapshot is obsolete for ${words[1]}`);
   },
-  stray: ({ cluster, words }) => {
+  inject: ({ cluster, words }) => {
     const [from, to] = link(words[0]);
     const { node } = cluster.member(from);
     const index = Number(words[2]);
@@ -220,25 +238,25 @@ const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
   'snapshot-failed': ({ cluster, id, words }) => cluster.node(id).snapshotFailed(Number(words[1])),
   'install-failed': ({ cluster, id }) => cluster.member(id).failInstall(),
   unreachable: ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1])),
-  forgot: ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1]), true),
+  'lost-log': ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1]), true),
   health: ({ cluster, id, words }) => cluster.node(id).setHealth(words[1] as Health),
-  depose: ({ cluster, id }) => cluster.depose(id),
-  'hand-over': ({ cluster, id, tell }) => {
-    if (!cluster.node(id).handOver()) tell(`${id}: nobody to hand over to`);
+  'step-down': ({ cluster, id }) => cluster.depose(id),
+  'transfer-leadership': ({ cluster, id, tell }) => {
+    if (!cluster.node(id).handOver()) tell(`${id}: no eligible transferee`);
   },
-  'may-campaign': ({ cluster, id, words }) => cluster.node(id).mayCampaign(words[1] === 'on'),
+  voting: ({ cluster, id, words }) => cluster.node(id).mayCampaign(words[1] === 'on'),
   deliver: ({ cluster, words }) => {
     const [from, to] = link(words[0]);
     cluster.deliver(from, to, words[1] === undefined ? undefined : Number(words[1]));
   },
-  newest: ({ cluster, words }) => {
+  'deliver-newest': ({ cluster, words }) => {
     const [from, to] = link(words[0]);
     const newest = cluster.links.get(`${from}->${to}`)?.pop();
-    assert.ok(newest, `nothing from ${from} to ${to}`);
+    assert.ok(newest, `no queued message from ${from} to ${to}`);
     cluster.member(to).step(newest);
     cluster.turn(to);
   },
-  repeat: ({ cluster, words }) => {
+  duplicate: ({ cluster, words }) => {
     const [from, to] = link(words[0]);
     for (const m of [...(cluster.links.get(`${from}->${to}`) ?? [])]) cluster.member(to).step(m);
     cluster.turn(to);
@@ -249,23 +267,23 @@ const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
   },
   durable: ({ cluster, id, words }) => cluster.complete(id, words[1] === undefined ? undefined : Number(words[1])),
   'durable-unreported': ({ cluster, id, words }) => cluster.member(id).complete(Number(words[1])),
-  report: ({ cluster, id, words }) => {
+  'notify-durable': ({ cluster, id, words }) => {
     cluster.member(id).report(Number(words[1] ?? 1));
     cluster.turn(id);
   },
-  cut: ({ cluster, id, words }) => {
+  partition: ({ cluster, id, words }) => {
     for (const word of words.slice(1)) cluster.cut(id, Number(word));
   },
   heal: ({ cluster }) => cluster.heal(),
   crash: ({ cluster, id }) => cluster.member(id).crash(),
   restart: ({ cluster, id }) => cluster.member(id).restart(),
-  settle: ({ cluster }) => cluster.settle(),
+  stabilize: ({ cluster }) => cluster.settle(),
   state: ({ cluster, words, id, tell }) => {
     for (const member of cluster.members.values()) if (words.length === 0 || member.id === id) tell(stateText(member));
   },
   progress: ({ cluster, id, tell }) => {
     const node = cluster.node(id);
-    tell(...node.progress().map(progressText), `truncatable=${node.truncatable} first=${node.firstIndex}`);
+    tell(...node.progress().map(progressText), `compaction-limit=${node.truncatable} first=${node.firstIndex}`);
   },
   logs: ({ cluster, tell }) => tell(...[...cluster.members.values()].map(logText)),
   links: ({ cluster, tell }) => tell(...linksText(cluster)),

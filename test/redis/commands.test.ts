@@ -1,4 +1,4 @@
-// What commands answer, in which order they take effect, and what a split changes. suite/ has many more cases.
+// Tests the replies and the ordering of Redis commands, also after a split. The tests in suite/ cover many more cases.
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/redis/dispatch.js';
@@ -32,7 +32,7 @@ const ANSWERS = [
   ['select 0; select 1; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
 ] as const;
 
-doorTest('commands answer as those of Redis do', async ({ port, store, redis, metrics }) => {
+doorTest('commands return the same replies as Redis', async ({ port, store, redis, metrics }) => {
   for (const [lines, replies] of ANSWERS)
     assert.equal(await typed(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
   const emptyKey = await typed(port, 'flushall', 'mset a 1 "" 2', 'get ""', 'dbsize');
@@ -49,9 +49,9 @@ doorTest('commands answer as those of Redis do', async ({ port, store, redis, me
 });
 
 doorTest(
-  'the state machine knows each command that the door sends there, and the documentation names all',
+  'every logged command is implemented by the state machine, and every command is documented',
   async ({ port, redis }) => {
-    // Redis defines these replies. This shows that the pattern below still recognizes them.
+    // Check that the pattern used below matches the errors for an unknown command and a wrong argument count.
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
     for (const [name, { arity, logged }] of COMMANDS) {
@@ -63,13 +63,13 @@ doorTest(
   },
 );
 
-doorTest('a value that is too large discards its whole transaction', async ({ redis }) => {
+doorTest('an oversized value aborts its whole transaction', async ({ redis }) => {
   const large = Buffer.alloc(LIMITS.valueBytesMax + 1);
   await assert.rejects(redis.multi().set('a', '1').set('b', large).exec(), /EXECABORT/);
   assert.equal(await redis.get('a'), null);
 });
 
-doorTest('a pipeline takes effect in its order', async ({ redis }) => {
+doorTest('pipelined commands take effect in order', async ({ redis }) => {
   const [pipeline, wanted] = [redis.pipeline(), [] as unknown[]];
   for (let i = 1; i <= 2_000; i++) {
     pipeline.incr('n').get('n');
@@ -84,7 +84,7 @@ doorTest('a pipeline takes effect in its order', async ({ redis }) => {
   );
 });
 
-doorTest('the largest values pass, also more than one frame holds', async ({ redis }) => {
+doorTest('maximum-size values are returned even if they exceed one frame together, and larger ones are rejected', async ({ redis }) => {
   const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
   const [, values] = await Promise.all([
     redis.set('a', large, 'EX', 999),
@@ -97,7 +97,7 @@ doorTest('the largest values pass, also more than one frame holds', async ({ red
   assert.equal(await redis.strlen('a'), MiB);
 });
 
-doorTest('EXEC runs only if the watched keys are as they were read', async ({ redis, another }) => {
+doorTest('EXEC runs only if no watched key has changed', async ({ redis, another }) => {
   const other = another();
   const runs = async (between: () => Promise<unknown>): Promise<boolean> => {
     await redis.watch('k');
@@ -113,7 +113,7 @@ doorTest('EXEC runs only if the watched keys are as they were read', async ({ re
   assert.equal(await redis.get('n'), '1');
 });
 
-doorTest('keyspace notifications tell of writes through any door, and of expiry', async ({ redis, another, store }) => {
+doorTest('keyspace notifications report expiry, and writes through any protocol', async ({ redis, another, store }) => {
   const subscriber = another();
   await subscriber.psubscribe('__keyspace@0__:*');
   const events = heard(subscriber, 8);
@@ -127,7 +127,7 @@ doorTest('keyspace notifications tell of writes through any door, and of expiry'
   assert.deepEqual(await next, ['__keyspace@0__:d del']);
 });
 
-doorTest('a split store serves the same commands, transactions and scripts', async ({ redis, another, store }) => {
+doorTest('commands, transactions and scripts work across shards after a split', async ({ redis, another, store }) => {
   const keys = [...'abcdefghijklmnopqrstuvwxyz'];
   const subscriber = another();
   await subscriber.subscribe('news');
@@ -169,7 +169,7 @@ doorTest('a split store serves the same commands, transactions and scripts', asy
   assert.equal(await redis.dbsize(), 0);
 });
 
-doorTest('MGET and EXISTS see several shards at one moment', async ({ redis, another, store }) => {
+doorTest('MGET and EXISTS read several shards atomically', async ({ redis, another, store }) => {
   await redis.set('a', 'token');
   await store.cluster.split('m');
   const mover = another();
@@ -188,7 +188,7 @@ doorTest('MGET and EXISTS see several shards at one moment', async ({ redis, ano
 });
 
 doorTest(
-  'a script that is run again finds the same time; too many keys are refused for good',
+  'a retried cross-shard script sees the same TIME, and a write with too many keys fails with CROSSSLOT',
   async ({ redis, store }) => {
     await store.cluster.split('m');
     const dated =

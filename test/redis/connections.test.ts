@@ -1,4 +1,4 @@
-// Clients that are broken, greedy or unknown.
+// Tests Redis clients that send malformed input, use too many resources or lack permissions.
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -29,7 +29,7 @@ function read(text: string, chunkBytes: number): string[][] {
   return requests.map((words) => words.map(textOf));
 }
 
-test('requests are read alike, however they are cut and whatever follows them', () => {
+test('requests parse identically for any chunk size and any trailing bytes', () => {
   const word = fc.string({ unit: fc.constantFrom('*1\r\n', '$1\r\n', '\r\n', ...'*$-01 "\r\n\xff') });
   const requests = fc.array(fc.array(word, { minLength: 1 }));
   const property = fc.property(requests, word, fc.integer({ min: 1, max: 40 }), (all, rest, chunkBytes) => {
@@ -40,7 +40,7 @@ test('requests are read alike, however they are cut and whatever follows them', 
   fc.assert(property, { numRuns: 500 });
 });
 
-doorTest('what is not the protocol ends the connection, behind the replies that are due', async ({ port, redis }) => {
+doorTest('a protocol error closes the connection after the replies to earlier commands', async ({ port, redis }) => {
   for (const bad of [
     '*99999999999',
     '*1\r\n*1',
@@ -56,7 +56,7 @@ doorTest('what is not the protocol ends the connection, behind the replies that 
 });
 
 doorTest(
-  'who does not read is dropped, and others go on',
+  'a client that does not read is disconnected, and other clients are still served',
   async ({ port, redis, metrics }) => {
     const large = 'x'.repeat(MiB);
     await redis.set('a', large);
@@ -77,7 +77,7 @@ const access: AccessPolicy = (_, given) =>
   given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', may } : undefined;
 
 doorTest(
-  'the policy of the replica decides who may do what',
+  "the node's access policy authenticates clients and rejects commands that they may not run",
   async ({ port }) => {
     assert.match(
       await typed(port, 'get my', 'hello 3', 'auth s', 'get my'),
@@ -93,7 +93,7 @@ doorTest(
   { environment: { access } },
 );
 
-doorTest('others are served while a message is compared with costly patterns', async ({ redis, another }) => {
+doorTest('other clients are served while a message is matched against expensive patterns', async ({ redis, another }) => {
   const [subscriber, other, channel] = [another(), another(), 'a'.repeat(4_096)];
   await other.ping();
   await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
@@ -109,7 +109,7 @@ doorTest('others are served while a message is compared with costly patterns', a
   assert.deepEqual(await published, [2, 2]);
 });
 
-doorTest('a pipeline that takes many turns is answered whole and in order', async ({ port }) => {
+doorTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
   const counts = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
   assert.deepEqual((await typed(port, ...counts.map(() => 'incr n\n\nx'))).match(/:\d+/g), counts);
 });

@@ -1,4 +1,5 @@
-// Each package works before the leader is killed, meanwhile and afterwards, and finds all that was confirmed.
+// Runs third-party Redis packages before, during and after a leader crash, and checks that no acknowledged write is
+// lost.
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
@@ -25,9 +26,9 @@ async function start(t: TestContext, bySentinel: boolean) {
 
 for (const bySentinel of [false, true]) {
   const title = bySentinel
-    ? 'at the leader, found by SENTINEL: clients go on at the next'
-    : 'at a follower: no call fails';
-  test(`the leader is killed; ${title}`, { timeout: 120_000 }, async (t) => {
+    ? 'clients that found it through SENTINEL continue at the new leader'
+    : 'clients of a follower see no errors';
+  test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
     const { way, replaceLeader } = await start(t, bySentinel);
     let [names, isReplaced] = [0, false];
     const goOn = async (work: Work, first: Awaited<ReturnType<Work>>): Promise<void> => {
@@ -59,7 +60,7 @@ for (const bySentinel of [false, true]) {
   });
 }
 
-test('counters count once, and messages reach another node once and in order, while the leader is killed', async (t) => {
+test('when the leader is killed, each INCR applies once, and messages reach another node once and in order', async (t) => {
   const { way, replaceLeader } = await start(t, false);
   const [redis, subscriber, sentinel] = [0, 1, 1].map((node) => new Redis(way.ports[node] ?? 0, HOST)) as [
     Redis,

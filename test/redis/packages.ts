@@ -1,4 +1,4 @@
-// Other people's packages at their usual work, set up as their documentation says.
+// Typical workloads for third-party Redis packages, each configured as its documentation describes.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
@@ -28,17 +28,19 @@ import redisDriver from 'unstorage/drivers/redis';
 import { HOST as host } from '../support/redis.js';
 
 export interface Way {
-  /** Of nodes that stay. */
+  /** The Redis ports of the followers, which are not killed. */
   readonly ports: readonly number[];
-  /** With them, clients go to the leader instead. */
+  /** If set, clients discover the leader through these Sentinel addresses instead of using `ports`. */
   readonly sentinels: { host: string; port: number }[] | undefined;
   atEnd(close: () => unknown): void;
 }
 
-/** Does some work under a new name. Returns how to see, once, that it has lasted. */
+/**
+ * Writes data under the unused name `name`. Returns a check that the data still exists, which may be called only once.
+ */
 export type Work = (name: string) => Promise<() => Promise<void>>;
 
-const Redlock = createRequire(import.meta.url)('redlock'); // it has no types
+const Redlock = createRequire(import.meta.url)('redlock'); // The package has no type declarations.
 const HOUR = 3_600_000;
 const name = 'mymaster';
 const ignore = (): void => undefined;
@@ -82,7 +84,7 @@ function counting(redis: Redis): Work {
   };
 }
 
-/** Of a limit of two requests. */
+/** Returns the workload for a rate limiter that allows two requests per user. */
 function limited(statusOf: (user: string) => Promise<number>): Work {
   return async (user) => {
     assert.deepEqual([await statusOf(user), await statusOf(user)], [200, 200]);

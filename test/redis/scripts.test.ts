@@ -1,4 +1,4 @@
-// Scripts: what they can do, where they are ended, and that all replicas agree.
+// Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -23,7 +23,7 @@ const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
   ['(("abc"):gsub("b*", "-")), ("abc"):gsub(".", {a = 1})', ['-a--c-', '1bc', 3]],
 ];
 
-doorTest('scripts have the library that they know from Redis', async ({ redis }) => {
+doorTest('a script can use the libraries that Redis provides, and cannot escape its sandbox', async ({ redis }) => {
   for (const [expression, result] of RESULTS)
     assert.deepEqual(await redis.eval(`return {${expression}}`, 1, 'k', 'v'), result, expression);
   for (const name of ['os', 'io', 'debug', 'require', 'loadstring', 'dofile', 'getfenv', 'coroutine'])
@@ -52,7 +52,7 @@ const ENDLESS = [
   'while true do redis.pcall("incr", "n") end',
 ];
 
-doorTest('a script that does not end is ended, and has done nothing', async ({ redis, another }) => {
+doorTest('a script that exceeds its cost budget is aborted without side effects', async ({ redis, another }) => {
   const subscriber = another();
   await subscriber.subscribe('c');
   const first = heard(subscriber, 1);
@@ -66,7 +66,7 @@ doorTest('a script that does not end is ended, and has done nothing', async ({ r
   assert.deepEqual(await first, ['c done']);
 });
 
-/** Few instructions, each of which does much. */
+/** Scripts that run few instructions, each of which is expensive. */
 const LABORIOUS = [
   'local s = ("\\0"):rep(900) local t = s .. "a" for i = 1, 1e5 do local _ = s < t end',
   'local n = 1e308 for i = 1, 2e5 do local _ = n .. n .. n .. n end',
@@ -77,9 +77,9 @@ const LABORIOUS = [
   `local a return ${'a or '.repeat(13_000)} a`,
 ];
 
-doorTest('a script pays for the work within its instructions, and for no other', async ({ redis }) => {
+doorTest('expensive instructions count towards the cost budget, and a large argument alone does not exhaust it', async ({ redis }) => {
   for (const source of LABORIOUS) await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
-  // Of such strings, Lua hashes every second byte.
+  // Lua hashes only every second byte of strings of this length, so these strings collide.
   const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
   await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
   const messages = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
@@ -87,21 +87,24 @@ doorTest('a script pays for the work within its instructions, and for no other',
   assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
 });
 
-doorTest('a script costs the same, whether it is compiled or was kept', async ({ redis }) => {
-  // The budget is enough for compiling it once.
+doorTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
+  // The budget covers compiling this script once, but not twice.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;
   assert.equal(await redis.eval(source, 0), 1);
   await assert.rejects(redis.multi().eval(source, 0).eval(source, 0).exec(), OVER_BUDGET);
 });
 
-/** Writes all by which two interpreters could differ. */
+/**
+ * A script that stores everything in which two interpreters could differ: iteration order, addresses, leftover state,
+ * random numbers, memory use and time.
+ */
 const CURIOUS = `local t, seen = {}, {}
   for i = 1, 200 do t[{}] = i t[function() end] = -i t['k' .. i] = i end
   for key, i in pairs(t) do seen[#seen + 1] = i .. tostring(key) end
   string.runs = (string.runs or 0) + 1
   redis.call('append', 'seen', table.concat(seen) .. string.runs .. math.random() .. collectgarbage('count') .. redis.call('time')[2])`;
 
-test('a script does the same on every replica, whatever that has run before', async (t) => {
+test('a script has the same effect on every replica, regardless of the scripts that ran there before', async (t) => {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   t.after(() => cluster.stop());
   await cluster.membershipKnown();

@@ -1,10 +1,11 @@
-// MIT 6.824, part 2B. A new leader begins with a record of its own, and names the members in another: so where the labs
-// know the index of the n-th command, here the commands' indexes follow the last one before them.
+// Log replication tests from MIT 6.824, lab 2B. The lab assumes that the n-th command has index n. In eraft a new
+// leader also appends a no-op entry and a configuration entry, so these tests compare indexes relative to the last
+// entry.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Lab, type Proposal } from '../support/simulated/lab.js';
 
-test('BasicAgree2B: nothing is committed before it is proposed; then it is, by all, at the next index each time', async () => {
+test('BasicAgree2B: each proposal is committed on all replicas at the next index, and nothing is committed earlier', async () => {
   await using lab = await Lab.open({ seed: 2201, replicas: 3 });
   let { lastIndex } = lab.raft(lab.leader());
   for (let i = 0; i < 3; i++) {
@@ -15,7 +16,7 @@ test('BasicAgree2B: nothing is committed before it is proposed; then it is, by a
   lab.verify();
 });
 
-test('FailAgree2B: two of three go on agreeing without the third, which catches up when it is back', async () => {
+test('FailAgree2B: two of three replicas keep committing, and the third catches up when it reconnects', async () => {
   await using lab = await Lab.open({ seed: 2202, replicas: 3 });
   lab.one(3, { retry: false });
   const leader = lab.leader();
@@ -28,11 +29,11 @@ test('FailAgree2B: two of three go on agreeing without the third, which catches 
   lab.one(3);
   lab.run(1_000);
   lab.one(3, { retry: false });
-  assert.deepEqual([lab.leader(), lab.term()], [leader, term], 'its return has deposed nobody');
+  assert.deepEqual([lab.leader(), lab.term()], [leader, term], 'the reconnected follower must not depose the leader');
   lab.verify();
 });
 
-test('FailNoAgree2B: with three of five cut off nothing is committed; afterwards its place is taken', async () => {
+test('FailNoAgree2B: nothing commits while three of five replicas are partitioned, and commits resume afterwards', async () => {
   await using lab = await Lab.open({ seed: 2203, replicas: 5 });
   const before = lab.one(5, { retry: false });
   const leader = lab.leader();
@@ -44,7 +45,7 @@ test('FailNoAgree2B: with three of five cut off nothing is committed; afterwards
   assert.equal(lab.placeOf(doomed)?.index, before + 1);
   lab.run(2_000);
   assert.equal(lab.committedOn(before + 1), 0);
-  assert.equal(lab.leads(leader), false, 'without a quorum it does not stay leader');
+  assert.equal(lab.leads(leader), false, 'a leader without a quorum must step down');
 
   lab.connect(lab.next(leader), lab.next(leader, 2), lab.next(leader, 3));
   const second = lab.leader();
@@ -53,13 +54,13 @@ test('FailNoAgree2B: with three of five cut off nothing is committed; afterwards
   const index = lab.placeOf(accepted)?.index ?? 0;
   assert.ok(
     index >= before + 2 && index <= before + 5,
-    `${index}: behind at most the doomed one and the leader's own three`,
+    `index ${index} must follow at most the uncommitted entry and three entries of the new leader`,
   );
   lab.one(5);
   lab.verify();
 });
 
-test('ConcurrentStarts2B: five proposals at once are all committed in their term, each once', async () => {
+test('ConcurrentStarts2B: concurrent proposals are each committed once, in order and in the same term', async () => {
   await using lab = await Lab.open({ seed: 2204, replicas: 3 });
   const leader = lab.leader();
   const { term } = lab.raft(leader);
@@ -74,11 +75,11 @@ test('ConcurrentStarts2B: five proposals at once are all committed in their term
     assert.ok(lab.log.valuesAt(place?.index ?? 0).includes(proposal.value));
   }
   const all = Array.from({ length: lab.log.last + 1 }, (_, i) => lab.log.valuesAt(i)).flat();
-  assert.deepEqual(all, proposals.map(({ value }) => value), 'in the order in which they came'); // biome-ignore format: one line
+  assert.deepEqual(all, proposals.map(({ value }) => value), 'proposals must be logged in arrival order'); // biome-ignore format: one line
   lab.verify();
 });
 
-test('Rejoin2B: what a cut-off leader took alone gives way to what the others agreed upon', async () => {
+test('Rejoin2B: uncommitted entries of a partitioned leader are overwritten when it rejoins', async () => {
   await using lab = await Lab.open({ seed: 2205, replicas: 3 });
   lab.one(3);
   const first = lab.leader();
@@ -96,7 +97,7 @@ test('Rejoin2B: what a cut-off leader took alone gives way to what the others ag
   lab.verify();
 });
 
-test('Backup2B: logs that differ by fifty entries, twice over, are brought in line, at two refusals each on average', async () => {
+test('Backup2B: logs that diverge by 50 entries converge with at most two rejected appends per follower on average', async () => {
   await using lab = await Lab.open({ seed: 2206, replicas: 5 });
   lab.one(5);
   const first = lab.leader();
@@ -118,11 +119,11 @@ test('Backup2B: logs that differ by fifty entries, twice over, are brought in li
   lab.one(5);
   for (const { value } of doomed) assert.equal(lab.log.holds(value), false);
   const { refusals } = lab.traffic();
-  assert.ok(refusals <= 3 * 4 * 2, `${refusals} refusals, for four followers under three new leaders`);
+  assert.ok(refusals <= 3 * 4 * 2, `${refusals} rejected appends for four followers and three new leaders`);
   lab.verify();
 });
 
-/** So many proposals at a leader that cannot commit them, in records of their own. */
+/** Makes `count` proposals, spaced so that most get their own log entry, on a leader that cannot commit them. */
 function proposeApart(lab: Lab, leader: number, count: number): Proposal[] {
   const { lastIndex } = lab.raft(leader);
   const proposals: Proposal[] = [];
@@ -132,7 +133,7 @@ function proposeApart(lab: Lab, leader: number, count: number): Proposal[] {
     proposals.push(proposal);
     lab.run(2);
   }
-  assert.ok(lab.raft(leader).lastIndex - lastIndex >= count / 2, 'hardly any records');
+  assert.ok(lab.raft(leader).lastIndex - lastIndex >= count / 2, 'the proposals were batched into too few entries');
   lab.run(500);
   return proposals;
 }

@@ -1,11 +1,13 @@
-// MIT 6.824, part 2C: clients keep proposing while replicas are cut off, lose their power and return.
+// Churn tests from MIT 6.824, lab 2C: clients keep proposing while replicas are partitioned, crash and restart.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
 import { Lab, type Proposal } from '../support/simulated/lab.js';
 
 const LOOKS_MS = [10, 20, 50, 100, 200];
 
-/** Proposes at every replica, looks some time whether that comes to something, and remembers what has. */
+/**
+ * A client that proposes on every replica, polls for the commit for a limited time, and records the committed values.
+ */
 class ChurnClient {
   readonly committed: string[] = [];
   readonly #lab: Lab;
@@ -47,7 +49,7 @@ for (const network of ['reliable', 'unreliable'] as const) {
   const name = network === 'reliable' ? 'ReliableChurn2C' : 'UnreliableChurn2C';
   for (const seed of network === 'reliable' ? seeds(2501, 2502, 2503) : seeds(2504, 2505, 2506)) {
     seededTest(
-      `${name}: what three clients saw committed is in the log and in every store after forty rounds of churn`,
+      `${name}: every value that a client saw committed is in the log and in every store after 40 rounds of churn`,
       seed,
       async () => {
         await using lab = await Lab.open({ seed, replicas: 5 });
@@ -61,7 +63,7 @@ for (const network of ['reliable', 'unreliable'] as const) {
             else await lab.restart(id);
           }
           if (lab.chance(0.2)) await lab.crash(1 + lab.below(5));
-          lab.run(700); // less than an election takes
+          lab.run(700); // Less than an election timeout.
         }
         lab.run(1_000);
         lab.unreliable = false;
@@ -71,9 +73,9 @@ for (const network of ['reliable', 'unreliable'] as const) {
         lab.run(1_000);
         lab.one(5);
         const seen = clients.flatMap(({ committed }) => committed);
-        assert.ok(seen.length > 50, `${seen.length}: hardly anything was committed`);
+        assert.ok(seen.length > 50, `only ${seen.length} values were committed`);
         const log = new Set(Array.from({ length: lab.log.last + 1 }, (_, index) => lab.log.valuesAt(index)).flat());
-        for (const value of seen) assert.ok(log.has(value), `${value} was committed and is lost`);
+        for (const value of seen) assert.ok(log.has(value), `${value} was committed but is missing from the log`);
         lab.verify();
       },
     );

@@ -1,5 +1,6 @@
-// The client of the labs: one operation at a time, sent to one replica after the other until it is answered, once applied.
-// It follows docs/protocol.md and nothing else: a session, and a sequence that all copies of a write share.
+// The client of the MIT 6.824 labs, which call it a clerk. It runs one operation at a time, and retries on each node in
+// rotation until it gets a response. It uses only what docs/protocol.md specifies: all attempts of a write share a
+// session and a sequence number, so the write is applied once.
 import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { registerFrame, stampSession } from '../../ts/proto/command-batch.js';
@@ -13,14 +14,14 @@ export type Task =
 
 interface Busy {
   readonly frame: () => Buffer;
-  /** Copies from this number on belong to it. */
+  /** The request id of the first attempt. Responses with a lower id belong to earlier requests. */
   readonly firstCopy: number;
   readonly take: (answer: Answer) => void;
 }
 
 const EXECUTE_TIMEOUT_MS = 500;
 const PAUSE_MS = 10;
-const REQUEST_AT = 8; // in a frame
+const REQUEST_AT = 8; // Byte offset in the frame header.
 
 export class Clerk implements Requester {
   alive = true;
@@ -32,14 +33,17 @@ export class Clerk implements Requester {
   #copies = 0;
   #busy: Busy | null = null;
 
-  /** @param servers - those that it can reach */
+  /** @param servers - The ids of the nodes that this client can reach. */
   constructor(lab: Lab, servers: readonly number[] = lab.ids) {
     this.#lab = lab;
     this.#servers = servers;
     this.#server = lab.below(servers.length);
   }
 
-  /** `done` is called once, with the value if it was a get; '' if there is none. */
+  /**
+   * Starts an operation. `onDone` is called once, with the value for a get, or with an empty string for a write or a
+   * missing key.
+   */
   begin(task: Task, done: (value: string) => void): void {
     if (task.op !== 'get' && this.#session === 0) {
       const registered = (answer: Answer): void => {
@@ -59,13 +63,13 @@ export class Clerk implements Requester {
     );
   }
 
-  /** Does it, and lets time pass until it is done. */
+  /** Runs an operation, and advances virtual time until it completes. */
   call(task: Task, ms = 30_000): string {
     let result: string | null = null;
     this.begin(task, (value) => {
       result = value;
     });
-    this.#lab.until(() => result !== null, `the answer to ${task.op} ${task.key}`, ms);
+    this.#lab.until(() => result !== null, `the response to ${task.op} ${task.key}`, ms);
     return result ?? '';
   }
 
@@ -94,14 +98,14 @@ export class Clerk implements Requester {
     this.#after(EXECUTE_TIMEOUT_MS, () => this.#again(copy));
   }
 
-  /** The next replica, unless this copy is not the last one, or done with. */
+  /** Retries on the next node, unless the request has completed or a later attempt was already sent. */
   #again(copy: number): void {
     if (this.#busy === null || copy !== this.#copies) return;
     this.#server++;
     this.#send();
   }
 
-  // ---- Requester
+  // Implementation of `Requester`.
 
   reply(frame: Uint8Array): void {
     const copy = new DataView(frame.buffer, frame.byteOffset).getUint32(REQUEST_AT, true);
@@ -120,7 +124,7 @@ export class Clerk implements Requester {
     busy.take(answer);
   }
 
-  /** Between client and replica a tenth is lost, too, when the network is unreliable. */
+  /** Simulates the network between client and node. An unreliable network delays messages and drops 10% of them. */
   #travel(arrive: () => void): void {
     if (this.#lab.unreliable && this.#lab.chance(0.1)) return;
     this.#after(0.2 + (this.#lab.unreliable ? this.#lab.below(27) : 0), arrive);

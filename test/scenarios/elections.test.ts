@@ -1,10 +1,10 @@
-// MIT 6.824, part 2A.
+// Leader election tests from MIT 6.824, lab 2A.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
 import { Lab } from '../support/simulated/lab.js';
 
-test('InitialElection2A: one leader within 6 s; all agree on the term, and keep both while nothing fails', async () => {
+test('InitialElection2A: one leader is elected, and the leader and term stay unchanged without failures', async () => {
   await using lab = await Lab.open({ seed: 2101, replicas: 3 });
   const leader = lab.leader();
   lab.run(50);
@@ -15,7 +15,7 @@ test('InitialElection2A: one leader within 6 s; all agree on the term, and keep 
   assert.equal(lab.leader(), leader);
 });
 
-test('ReElection2A: a new leader for a lost one, which returns without harm; none without a quorum; one again with it', async () => {
+test('ReElection2A: a partitioned leader is replaced, and a leader exists only while a quorum is connected', async () => {
   await using lab = await Lab.open({ seed: 2102, replicas: 3 });
   const first = lab.leader();
   lab.disconnect(first);
@@ -23,13 +23,13 @@ test('ReElection2A: a new leader for a lost one, which returns without harm; non
   assert.notEqual(second, first);
   const { term } = lab.raft(second);
   lab.connect(first);
-  assert.equal(lab.leader(), second, 'who returns deposes nobody: its pre-vote is refused');
+  assert.equal(lab.leader(), second, 'the old leader must not depose the new one, because its pre-vote is rejected');
   assert.equal(lab.term(), term);
 
   lab.disconnect(second, lab.next(second));
   lab.run(2_000);
   const leaders = lab.ids.filter((id) => lab.leads(id));
-  assert.deepEqual(leaders, [], 'after two seconds even those that are cut off know that they do not lead');
+  assert.deepEqual(leaders, [], 'without a quorum, every leader must step down within two seconds');
   lab.connect(lab.next(second));
   lab.leader();
   lab.connect(second);
@@ -39,13 +39,13 @@ test('ReElection2A: a new leader for a lost one, which returns without harm; non
 
 for (const seed of seeds(2103, 2104)) {
   seededTest(
-    `ManyElections2A: of seven, whichever three are cut off, nine times over, the others have one leader`,
+    `ManyElections2A: when up to three of seven replicas are partitioned, the majority has exactly one leader`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 7 });
       lab.leader();
       for (let round = 0; round < 9; round++) {
-        const victims = [1, 2, 3].map(() => 1 + lab.below(7)); // one may be drawn twice
+        const victims = [1, 2, 3].map(() => 1 + lab.below(7)); // Duplicates are possible.
         lab.disconnect(...victims);
         const leader = lab.leader();
         assert.ok(!victims.includes(leader));

@@ -1,3 +1,5 @@
+// The `GenericTest` workload of the MIT 6.824 labs: clients append to and read their own keys under configurable
+// faults.
 import assert from 'node:assert/strict';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
 import { Lab } from '../support/simulated/lab.js';
@@ -8,12 +10,12 @@ export interface GenericOptions {
   readonly clients: number;
   readonly replicas: number;
   readonly unreliable?: boolean;
-  /** All replicas lose their power at the end of each round. */
+  /** If true, all nodes crash at the end of each round. */
   readonly crash?: boolean;
-  /** The replicas are split in two at random, again and again. */
+  /** If true, the nodes are repeatedly partitioned into two random sets. */
   readonly partitions?: boolean;
   readonly options?: Partial<ReplicaOptions>;
-  /** What else must hold at the end. */
+  /** Additional assertions to run at the end. */
   readonly verify?: (lab: Lab) => void;
 }
 
@@ -21,17 +23,17 @@ const ROUNDS = 3;
 const ROUND_MS = 3_000;
 const THINK_MS = 20;
 
-/** A client with a key of its own: it knows at any time what a read must find. */
+/** A client that is the only writer of its key, so it knows the value that each read must return. */
 class OwnKeyClient {
   readonly #clerk: Clerk;
   readonly #lab: Lab;
   readonly #key: string;
   readonly #name: number;
   #appends = 0;
-  /** What the key holds after all that was answered. */
+  /** The value of the key after all acknowledged appends. */
   expected = '';
   operations = 0;
-  /** An operation is under way, or the next one is to come. */
+  /** True while an operation is in flight or scheduled. */
   busy = false;
   stopped = true;
 
@@ -70,7 +72,10 @@ class OwnKeyClient {
   }
 }
 
-/** GenericTest of the labs: three rounds of work under faults; each append once and in order, each read exact. */
+/**
+ * Runs three rounds of operations under faults. Asserts that each append is applied once and in order, and that each
+ * read returns the current value.
+ */
 export async function generic(o: GenericOptions): Promise<void> {
   await using lab = await Lab.open({ seed: o.seed, replicas: o.replicas, options: o.options ?? {} });
   lab.unreliable = o.unreliable ?? false;
@@ -79,21 +84,21 @@ export async function generic(o: GenericOptions): Promise<void> {
   lab.unreliable = false;
   for (const client of clients) client.verify();
   const operations = clients.reduce((sum, client) => sum + client.operations, 0);
-  // A split lasts about as long as an election, so that most of the time nobody leads.
+  // A partition lasts about as long as an election, so there is no leader most of the time.
   const least = (o.partitions === true ? 15 : 50) * ROUNDS;
-  assert.ok(operations >= least, `${operations} operations: hardly any`);
+  assert.ok(operations >= least, `only ${operations} operations completed`);
   lab.verify();
   o.verify?.(lab);
 }
 
-/** What works in rounds: `stopped` asks it to end, `busy` tells whether it has. */
+/** A client that runs in rounds. The caller sets `stopped` to end a round, and waits for `busy` to become false. */
 export interface Worker {
   stopped: boolean;
   readonly busy: boolean;
   start(): void;
 }
 
-/** One round of work under faults; the cluster is whole afterwards. */
+/** Runs one round of operations under faults. Afterwards all nodes are running and connected. */
 export async function work(
   lab: Lab,
   clients: readonly Worker[],
@@ -114,7 +119,7 @@ export async function work(
     lab.run(1_000);
     await lab.restart(...lab.ids);
   }
-  lab.until(() => clients.every((client) => !client.busy), 'every client to be answered');
+  lab.until(() => clients.every((client) => !client.busy), 'every client to finish its operation');
 }
 
 function splitAtRandom(lab: Lab): void {

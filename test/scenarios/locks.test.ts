@@ -1,4 +1,4 @@
-// Locks: clients and nodes that ship, in virtual time.
+// Distributed locks, tested with the production client and nodes in virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -7,7 +7,7 @@ import { ShardedStore } from '../support/simulated/sharded-store.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('waiters are served in order and at once, through a split and a power failure', async () => {
+test('lock waiters are served promptly and in FIFO order after a split and a power failure', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 3, splits: '' });
   const first = await store.wait(store.text.lock('m', { value: 'first', ttlMs: 60_000 }));
   const order: number[] = [];
@@ -33,7 +33,7 @@ test('waiters are served in order and at once, through a split and a power failu
   assert.equal(await store.wait(store.text.holder('m')), undefined);
 });
 
-test('a holder that is cut off learns of its loss before the next one holds it, and its token is of no use', async () => {
+test('a partitioned holder sees the loss of its lock before the next holder acquires it, and its fencing token is rejected', async () => {
   await using store = await ShardedStore.open({ seed: 2, nodes: 3, splits: '' });
   const [holder, dead] = [await store.connect(), await store.connect()];
   const held = await store.wait(holder.lock('m', { ttlMs: 2_000 }));
@@ -51,7 +51,7 @@ test('a holder that is cut off learns of its loss before the next one holds it, 
   assert.equal(fenced.ok, false);
 });
 
-test('who gives up waiting, or closes its client, is in the way of nobody', async () => {
+test('a waiter that times out, aborts or closes its client does not block later acquisitions', async () => {
   await using store = await ShardedStore.open({ seed: 3, nodes: 3, splits: '' });
   const [kv, other] = [store.text, await store.connect()];
   const held = await store.wait(other.lock('m'));
@@ -71,7 +71,7 @@ test('who gives up waiting, or closes its client, is in the way of nobody', asyn
   await store.wait(kv.lock('m', { wait: false }));
 });
 
-test('a time to live that is too short for the cluster is an error, and keeps the lock from nobody', async () => {
+test('a ttlMs that is too short for the network latency fails the call and leaves the lock free', async () => {
   await using store = await ShardedStore.open({ seed: 4, nodes: 3, splits: '' });
   store.sim.hub.weather = () => ({ delays: [30], inOrder: true });
   await assert.rejects(

@@ -1,4 +1,4 @@
-// MIT 6.824, part 2C: the persistence tests, with power failures.
+// Persistence tests from MIT 6.824, lab 2C. Each crash is a power failure, which loses unsynced writes.
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -6,7 +6,7 @@ import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2301, 2302)) {
   seededTest(
-    `Persist12C: all, the leader, a lone absentee lose their power: each agreement survives, and the next follows`,
+    `Persist12C: committed entries survive a restart of all replicas, of the leader, and of a partitioned follower`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
@@ -23,7 +23,7 @@ for (const seed of seeds(2301, 2302)) {
       lab.disconnect(second);
       const index = lab.one(2);
       await lab.restart(second);
-      lab.until(() => lab.committedOn(index) === 3, 'who was away to catch up');
+      lab.until(() => lab.committedOn(index) === 3, 'the restarted replica to catch up');
 
       const third = lab.next(lab.leader());
       lab.disconnect(third);
@@ -35,7 +35,7 @@ for (const seed of seeds(2301, 2302)) {
   );
 
   seededTest(
-    `Persist22C: five replicas go away and come back in turn, three at a time, and agree throughout`,
+    `Persist22C: five replicas keep committing while they are partitioned and restarted in rotation`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5 });
@@ -49,7 +49,7 @@ for (const seed of seeds(2301, 2302)) {
         await lab.restart(a, b);
         lab.run(1_000);
         await lab.restart(c);
-        lab.one(3); // those two that missed the last one need the third
+        lab.one(3); // a and b missed the last entry, and receive it from c.
         lab.connect(d, leader);
       }
       lab.one(5);
@@ -58,7 +58,7 @@ for (const seed of seeds(2301, 2302)) {
   );
 
   seededTest(
-    `Persist32C: leader and follower lose their power while the third is cut off; leader and third go on alone`,
+    `Persist32C: after the leader and a follower crash, the restarted leader commits with the lagging third replica`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
@@ -72,7 +72,7 @@ for (const seed of seeds(2301, 2302)) {
       lab.connect(third);
       await lab.restart(leader);
       lab.one(2);
-      lab.until(() => lab.committedOn(index) === 2, 'what only the leader held to reach the third');
+      lab.until(() => lab.committedOn(index) === 2, 'the third replica to receive the entry that it missed');
       await lab.restart(follower);
       lab.one(3);
       lab.verify();
@@ -80,7 +80,7 @@ for (const seed of seeds(2301, 2302)) {
   );
 
   seededTest(
-    `Figure82C: leaders that lose their power with half-replicated records undo nothing that was applied`,
+    `Figure82C: when leaders crash with partially replicated entries, no applied entry is overwritten`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
@@ -96,7 +96,7 @@ for (const seed of seeds(2301, 2302)) {
       }
       for (const id of lab.ids) if (!lab.isUp(id)) await lab.restart(id);
       lab.one(5);
-      assert.ok(lab.raft(1).term > 40, `${lab.raft(1).term}: hardly any leaders`);
+      assert.ok(lab.raft(1).term > 40, `too few elections: the term is only ${lab.raft(1).term}`);
       lab.verify();
     },
   );

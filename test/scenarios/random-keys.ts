@@ -1,3 +1,4 @@
+// A workload in which all clients share the same keys, checked with the linearizability checker.
 import assert from 'node:assert/strict';
 import { checkHistory, explain, HistoryRecorder, type Input } from '../simulation/linearizability/index.js';
 import { Lab } from '../support/simulated/lab.js';
@@ -6,7 +7,7 @@ import { type GenericOptions, type Worker, work } from './generic.js';
 
 const THINK_MS = 50;
 
-/** Appends, now and then puts, else gets, on the key of whichever client. */
+/** A client that sends appends, gets and occasional puts to random keys. */
 class RandomKeyClient implements Worker {
   stopped = true;
   busy = false;
@@ -58,7 +59,7 @@ function inputOf(task: Task): Input {
   return task.op === 'get' ? { op: 'get', keys: [task.key] } : task;
 }
 
-/** GenericTest of the labs with random keys, so that only a search can tell whether the history was possible. */
+/** Runs the labs' `GenericTest` with random keys, and asserts that the recorded history is linearizable. */
 export async function randomKeys(o: GenericOptions): Promise<void> {
   await using lab = await Lab.open({ seed: o.seed, replicas: o.replicas, options: o.options ?? {} });
   lab.unreliable = o.unreliable ?? false;
@@ -73,7 +74,7 @@ export async function randomKeys(o: GenericOptions): Promise<void> {
   const clients = Array.from({ length: o.clients }, (_, i) => new RandomKeyClient(lab, i, o.clients, history));
   for (let round = 0; round < 3; round++) await work(lab, clients, o);
   const operations = history.operations();
-  assert.ok(operations.length > 200, `${operations.length} operations: hardly any`);
+  assert.ok(operations.length > 200, `only ${operations.length} operations completed`);
   const verdict = checkHistory(operations);
   assert.ok(verdict.ok, explain(verdict));
   lab.unreliable = false;

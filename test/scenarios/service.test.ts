@@ -1,4 +1,4 @@
-// MIT 6.824, part 3A: clients of the key-value service.
+// Key-value service tests from MIT 6.824, lab 3A, and tests of reads on a deposed leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -8,25 +8,25 @@ import { type GenericOptions, generic } from './generic.js';
 import { randomKeys } from './random-keys.js';
 import { appendOneByOne } from './speed.js';
 
-const EXACT = 'each append is there once and in order, each read exact';
+const EXACT = 'each append is applied once and in order, and each read returns the current value';
 const CASES: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string })[] = [
   { name: 'Basic3A: one client', clients: 1, replicas: 5 },
   { name: 'Concurrent3A: five clients', clients: 5, replicas: 5 },
-  { name: 'Unreliable3A: five clients, messages lost', clients: 5, replicas: 5, unreliable: true },
-  { name: 'ManyPartitionsOneClient3A: one client, splits', clients: 1, replicas: 5, partitions: true },
-  { name: 'ManyPartitionsManyClients3A: five clients, splits', clients: 5, replicas: 5, partitions: true },
-  { name: 'PersistOneClient3A: one client, power failures of all', clients: 1, replicas: 5, crash: true },
-  { name: 'PersistConcurrent3A: five clients, power failures of all', clients: 5, replicas: 5, crash: true },
+  { name: 'Unreliable3A: five clients, message loss', clients: 5, replicas: 5, unreliable: true },
+  { name: 'ManyPartitionsOneClient3A: one client, partitions', clients: 1, replicas: 5, partitions: true },
+  { name: 'ManyPartitionsManyClients3A: five clients, partitions', clients: 5, replicas: 5, partitions: true },
+  { name: 'PersistOneClient3A: one client, crashes of all nodes', clients: 1, replicas: 5, crash: true },
+  { name: 'PersistConcurrent3A: five clients, crashes of all nodes', clients: 5, replicas: 5, crash: true },
   {
-    name: 'PersistConcurrentUnreliable3A: five clients, messages lost, power failures of all',
+    name: 'PersistConcurrentUnreliable3A: five clients, message loss, crashes of all nodes',
     ...{ clients: 5, replicas: 5, unreliable: true, crash: true },
   },
   {
-    name: 'PersistPartition3A: five clients, splits, power failures of all',
+    name: 'PersistPartition3A: five clients, partitions, crashes of all nodes',
     ...{ clients: 5, replicas: 5, partitions: true, crash: true },
   },
   {
-    name: 'PersistPartitionUnreliable3A: five clients, messages lost, splits, power failures of all',
+    name: 'PersistPartitionUnreliable3A: five clients, message loss, partitions, crashes of all nodes',
     ...{ clients: 5, replicas: 5, unreliable: true, partitions: true, crash: true },
   },
 ];
@@ -39,19 +39,19 @@ for (const [i, { name, ...options }] of CASES.entries()) {
 
 for (const seed of seeds(3201)) {
   const title =
-    'PersistPartitionUnreliableLinearizable3A: fifteen clients, random keys, seven replicas, every fault: linearizable';
+    'PersistPartitionUnreliableLinearizable3A: 15 clients on random keys see a linearizable history under all faults';
   seededTest(title, seed, () =>
     randomKeys({ seed, clients: 15, replicas: 7, unreliable: true, crash: true, partitions: true }),
   );
 }
 
-test('Speed3A: 1000 appends, one after the other, take less than 5 ms each: none waits for a tick', async () => {
+test('Speed3A: 1,000 sequential appends take less than 5 ms each, so they do not wait for a tick', async () => {
   await appendOneByOne(3001);
 });
 
 for (const seed of seeds(3011, 3012, 3013)) {
   seededTest(
-    `UnreliableOneKey3A: five clients append to one key, messages lost: all there, once, each client's in order`,
+    `UnreliableOneKey3A: under message loss, appends of five clients to one key are applied once and in client order`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 3 });
@@ -66,7 +66,7 @@ for (const seed of seeds(3011, 3012, 3013)) {
         };
         turn(0);
       }
-      lab.until(() => working === 0, 'all to be done', 60_000);
+      lab.until(() => working === 0, 'all clients to finish', 60_000);
       const marks = new Clerk(lab).call({ op: 'get', key: 'k' }).match(/x \d+ \d+ y/g) ?? [];
       for (let client = 0; client < 5; client++) {
         const own = marks.filter((mark) => mark.startsWith(`x ${client} `));
@@ -77,7 +77,7 @@ for (const seed of seeds(3011, 3012, 3013)) {
   );
 }
 
-test('OnePartition3A: the majority goes on, neither write nor read is answered in the minority, both are after the split', async () => {
+test('OnePartition3A: during a partition only the majority serves requests, and minority requests complete after it heals', async () => {
   await using lab = await Lab.open({ seed: 3021, replicas: 5 });
   new Clerk(lab).call({ op: 'put', key: '1', value: '13' });
   const leader = lab.leader();
@@ -100,52 +100,52 @@ test('OnePartition3A: the majority goes on, neither write nor read is answered i
     read = value;
   });
   lab.run(1_000);
-  assert.deepEqual([written, read], [false, null], 'answered in the minority');
+  assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
   inside.call({ op: 'put', key: '1', value: '16' });
   assert.equal(inside.call({ op: 'get', key: '1' }), '16');
-  assert.deepEqual([written, read], [false, null], 'answered in the minority');
+  assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
 
   lab.connect(...lab.ids);
   lab.run(1_000);
-  lab.until(() => written && read !== null, 'both to be answered', 3_000);
+  lab.until(() => written && read !== null, 'both minority requests to complete', 3_000);
   assert.ok(read === '15' || read === '16', `${read}`);
   assert.equal(inside.call({ op: 'get', key: '1' }), '15');
   lab.verify();
 });
 
-test('a leader that stood still while another was elected answers no read with what it held before', async () => {
+test('a leader that was paused while a new leader was elected does not serve a stale read', async () => {
   await using lab = await Lab.open({ seed: 3031, replicas: 3 });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'put', key: '1', value: 'before' });
   const old = lab.leader();
   const rest = lab.ids.filter((id) => id !== old);
   const { clock } = lab.sim.process(old);
-  lab.partition([old], rest); // what comes in the meantime is lost
+  lab.partition([old], rest); // Messages sent to it during the pause are lost.
   clock?.pause();
-  lab.until(() => rest.some((id) => lab.leads(id)), 'another leader');
+  lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
   new Clerk(lab, rest).call({ op: 'put', key: '1', value: 'after' });
   let answer: string | null = null;
   new Clerk(lab, [old]).begin({ op: 'get', key: '1' }, (value) => {
     answer = value;
   });
-  lab.run(0.2); // it has arrived
-  assert.ok(lab.leads(old), 'it has heard of nothing');
+  lab.run(0.2); // The read arrives at the old leader.
+  assert.ok(lab.leads(old), 'the old leader must not know of the new term yet');
   lab.connect(old);
   clock?.resume();
-  lab.until(() => answer !== null, 'an answer');
+  lab.until(() => answer !== null, 'a response');
   assert.equal(answer, 'after');
 });
 
-test('a read that a follower forwards to a leader which was deposed without knowing is not answered with what was before', async () => {
+test('a read forwarded to a deposed leader does not return a stale value', async () => {
   await using lab = await Lab.open({ seed: 3032, replicas: 5 });
   new Clerk(lab).call({ op: 'put', key: '1', value: 'before' });
   const old = lab.leader();
   const follower = lab.next(old);
   const rest = lab.ids.filter((id) => id !== old && id !== follower);
-  lab.run(500); // the follower has heard of the write
+  lab.run(500); // Let the follower receive the write.
   lab.partition([old, follower], rest);
   for (const id of [old, follower]) lab.sim.process(id).clock?.pause();
-  lab.until(() => rest.some((id) => lab.leads(id)), 'another leader');
+  lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
   new Clerk(lab, rest).call({ op: 'put', key: '1', value: 'after' });
   for (const id of [old, follower]) lab.sim.process(id).clock?.resume();
   const before = lab.sim.node(follower).metrics().forwarded;
@@ -154,10 +154,10 @@ test('a read that a follower forwards to a leader which was deposed without know
     answer = value;
   });
   lab.until(() => lab.sim.node(follower).metrics().forwarded > before, 'the read to be forwarded');
-  assert.ok(lab.leads(old), 'it takes itself for the leader');
+  assert.ok(lab.leads(old), 'the old leader must not know of the new term yet');
   lab.run(400);
   assert.equal(answer, null);
   lab.connect(...lab.ids);
-  lab.until(() => answer !== null, 'an answer');
+  lab.until(() => answer !== null, 'a response');
   assert.equal(answer, 'after');
 });

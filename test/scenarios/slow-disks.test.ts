@@ -1,4 +1,5 @@
-// TiKV's cases of asynchronous I/O, over whole replicas: a disk that lags behind what its replica knows.
+// TiKV's asynchronous I/O test cases, on whole nodes: a replica's durable log lags behind its in-memory log. Each test
+// name starts with the name of the TiKV case.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../support/simulated/frames.js';
@@ -11,26 +12,26 @@ function proposeAt(lab: Lab, leader: number): Proposal {
   return proposal;
 }
 
-for (const ending of ['goes on', 'loses its power'] as const) {
-  test(`commit_without_leader_persist: the others commit and apply while the leader's disk stands still; it does after; it ${ending}`, async () => {
+for (const ending of ['recovers', 'loses power'] as const) {
+  test(`commit_without_leader_persist: followers commit an entry while the leader's disk stalls, and it is kept when the leader ${ending}`, async () => {
     await using lab = await Lab.open({ seed: 4101, replicas: 3 });
     lab.one(3);
     const leader = lab.leader();
     lab.run(200);
     lab.stopDisk(leader);
     const proposal = proposeAt(lab, leader);
-    lab.until(() => lab.isOn(proposal, 2), 'the others to apply it', 500);
+    lab.until(() => lab.isOn(proposal, 2), 'the followers to apply the entry', 500);
     lab.run(100);
     const { index } = lab.placeOf(proposal) ?? { index: 0 };
-    assert.ok(lab.raft(leader).commit >= index, 'the leader knows that it is committed');
-    assert.ok(lab.log.appliedBy(leader) < index, 'and applies nothing that its own disk lacks');
-    assert.equal(lab.answerTo(proposal), '', 'nor answers');
-    if (ending === 'goes on') {
+    assert.ok(lab.raft(leader).commit >= index, 'the leader must know that the entry is committed');
+    assert.ok(lab.log.appliedBy(leader) < index, 'the leader must not apply an entry that is not durable locally');
+    assert.equal(lab.answerTo(proposal), '', 'the leader must not respond yet');
+    if (ending === 'recovers') {
       lab.resumeDisk(leader);
-      lab.until(() => lab.isOn(proposal, 3) && lab.answerTo(proposal) === 'written', 'it to catch up', 500);
+      lab.until(() => lab.isOn(proposal, 3) && lab.answerTo(proposal) === 'written', 'the leader to catch up', 500);
     } else {
       await lab.restart(leader);
-      assert.ok(lab.raft(leader).lastIndex < index, 'its copy is lost');
+      assert.ok(lab.raft(leader).lastIndex < index, 'the leader must have lost its unsynced copy');
     }
     lab.one(3);
     assert.ok(lab.log.holds(proposal.value));
@@ -38,7 +39,7 @@ for (const ending of ['goes on', 'loses its power'] as const) {
   });
 }
 
-test('singleton_cannot_early_apply: a store alone neither applies nor answers before its disk has it, and may lose it', async () => {
+test('singleton_cannot_early_apply: a standalone store neither applies nor acknowledges an entry before it is durable', async () => {
   await using lab = await Lab.open({ seed: 4102, replicas: 1 });
   lab.one(1);
   lab.stopDisk(1);
@@ -51,7 +52,7 @@ test('singleton_cannot_early_apply: a store alone neither applies nor answers be
   lab.verify();
 });
 
-test('early_apply_leader_demote_by_append: records that a stalled leader alone took give way while its disk still has them to write', async () => {
+test('early_apply_leader_demote_by_append: uncommitted entries of a deposed leader are overwritten while their disk write is pending', async () => {
   await using lab = await Lab.open({ seed: 4103, replicas: 3 });
   lab.one(3);
   const old = lab.leader();
@@ -67,7 +68,7 @@ test('early_apply_leader_demote_by_append: records that a stalled leader alone t
   lab.one(2);
   lab.connect(old);
   lab.run(300);
-  assert.ok(lab.raft(old).durableIndex < lab.raft(old).lastIndex, 'it has heard of the others, and written nothing');
+  assert.ok(lab.raft(old).durableIndex < lab.raft(old).lastIndex, 'the old leader must have entries that are not durable yet');
   lab.resumeDisk(old);
   lab.one(3);
   for (const { value } of doomed) assert.equal(lab.log.holds(value), false);
@@ -75,7 +76,7 @@ test('early_apply_leader_demote_by_append: records that a stalled leader alone t
   lab.verify();
 });
 
-test('read_index_after_transfer_leader: a new leader answers reads with all that was acknowledged, applied here by then or not', async () => {
+test('read_index_after_transfer_leader: reads from a new leader include acknowledged writes that it had not applied when elected', async () => {
   await using lab = await Lab.open({ seed: 4104, replicas: 3 });
   lab.one(3);
   const old = lab.leader();
@@ -84,7 +85,7 @@ test('read_index_after_transfer_leader: a new leader answers reads with all that
   const proposal = proposeAt(lab, old);
   lab.until(() => lab.answerTo(proposal) === 'written', 'the acknowledgement');
   await lab.crash(old);
-  assert.ok(!lab.isOn(proposal, 1), 'those that are left have it in their logs alone');
+  assert.ok(!lab.isOn(proposal, 1), 'the followers must not have applied the entry yet');
   const asker = new Asker(lab.sim);
   const requests = rest.map((id) => asker.send(id, readFrame([proposal.value])));
   lab.until(() => requests.every((request) => asker.answers.has(request)), 'answers');

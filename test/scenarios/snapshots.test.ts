@@ -1,7 +1,8 @@
-// MIT 6.824, parts 2D and 3B: the log is cut, and who was away for longer gets a snapshot.
+// Tests from MIT 6.824, labs 2D and 3B: the log is compacted, and a replica that misses the compacted entries receives
+// a snapshot.
 //
-// The labs count bytes of log after every record; here whole segments go, so values are larger, and the bound is told in
-// the limit that the operator sets.
+// The labs check the log size after every entry. eraft deletes whole WAL segments, so these tests use larger values and
+// state the bound in terms of `maxLogBytes`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
@@ -15,14 +16,14 @@ import { appendOneByOne } from './speed.js';
 const KiB = 1024;
 const MiB = 1024 * KiB;
 const VALUE_BYTES = 50 * KiB;
-const RECORD_BYTES_MIN = 150; // of one put of a small value
+const RECORD_BYTES_MIN = 150; // The record size of one small put.
 const MAX_LOG_BYTES = MiB;
-/** Half a dozen values, and the log is cut. */
+/** Options that compact the log after about six values of `VALUE_BYTES`. */
 const CUT: Partial<ReplicaOptions> = {
   limits: { maxLogBytes: MAX_LOG_BYTES, trailingLogBytes: 128 * KiB },
   storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
 };
-/** The same for the small values of clerks. */
+/** The equivalent options for the small values that clerks write. */
 const CUT_SMALL: Partial<ReplicaOptions> = {
   limits: { maxLogBytes: 16 * KiB, trailingLogBytes: 4 * KiB },
   storage: { segmentBytes: 16 * KiB, frameBytesMax: 4 * KiB, flushLogBytes: 4 * KiB },
@@ -30,19 +31,19 @@ const CUT_SMALL: Partial<ReplicaOptions> = {
 
 interface Install {
   readonly name: string;
-  readonly away: 'nobody' | 'cut off' | 'without power';
+  readonly away: 'none' | 'partitioned' | 'crashed';
   readonly unreliable: boolean;
 }
 
 const CASES: readonly Install[] = [
-  { name: 'SnapshotBasic2D', away: 'nobody', unreliable: false },
-  { name: 'SnapshotInstall2D', away: 'cut off', unreliable: false },
-  { name: 'SnapshotInstallUnreliable2D', away: 'cut off', unreliable: true },
-  { name: 'SnapshotInstallCrash2D', away: 'without power', unreliable: false },
-  { name: 'SnapshotInstallUnCrash2D', away: 'without power', unreliable: true },
+  { name: 'SnapshotBasic2D', away: 'none', unreliable: false },
+  { name: 'SnapshotInstall2D', away: 'partitioned', unreliable: false },
+  { name: 'SnapshotInstallUnreliable2D', away: 'partitioned', unreliable: true },
+  { name: 'SnapshotInstallCrash2D', away: 'crashed', unreliable: false },
+  { name: 'SnapshotInstallUnCrash2D', away: 'crashed', unreliable: true },
 ];
 
-/** Log bytes, as far as the values tell. */
+/** Estimates the size of a replica's log from its number of entries. */
 function logBytes(lab: Lab, id: number): number {
   const { firstIndex, lastIndex } = lab.raft(id);
   return (lastIndex - firstIndex + 1) * VALUE_BYTES;
@@ -50,9 +51,9 @@ function logBytes(lab: Lab, id: number): number {
 
 for (const { name, away, unreliable } of CASES) {
   for (const seed of seeds(5101)) {
-    const who = away === 'nobody' ? 'all there' : `one ${away} again and again`;
+    const who = away === 'none' ? 'no faults' : `one replica repeatedly ${away}`;
     seededTest(
-      `${name}: the log stays within twice its limit with ${who}, and everybody has everything`,
+      `${name}: with ${who}, the log stays within twice its limit and all replicas converge`,
       seed,
       async () => {
         await using lab = await Lab.open({ seed, replicas: 3, options: CUT });
@@ -61,34 +62,34 @@ for (const { name, away, unreliable } of CASES) {
         for (let round = 0; round < 30; round++) {
           const leader = lab.leader();
           const victim = round % 3 === 1 ? leader : lab.next(leader);
-          if (away === 'cut off') lab.disconnect(victim);
-          if (away === 'without power') await lab.crash(victim);
-          if (away !== 'nobody') lab.one(2, { bytes: VALUE_BYTES });
-          const sender = away === 'nobody' || victim !== leader ? leader : lab.leader();
+          if (away === 'partitioned') lab.disconnect(victim);
+          if (away === 'crashed') await lab.crash(victim);
+          if (away !== 'none') lab.one(2, { bytes: VALUE_BYTES });
+          const sender = away === 'none' || victim !== leader ? leader : lab.leader();
           for (let i = 0; i < 11; i++) {
             lab.propose(sender, VALUE_BYTES);
             lab.run(5);
           }
           lab.one(2, { bytes: VALUE_BYTES });
-          lab.run(100); // what was applied is written, and the log is cut
+          lab.run(100); // Let the store flush and the log be compacted.
           for (const id of lab.ids) {
             if (lab.isUp(id))
-              assert.ok(logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB, `${logBytes(lab, id)} bytes at ${id}`);
+              assert.ok(logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB, `${logBytes(lab, id)} bytes of log on node ${id}`);
           }
-          if (away === 'cut off') lab.connect(victim);
-          if (away === 'without power') await lab.restart(victim);
-          if (away !== 'nobody') lab.one(3, { bytes: VALUE_BYTES });
+          if (away === 'partitioned') lab.connect(victim);
+          if (away === 'crashed') await lab.restart(victim);
+          if (away !== 'none') lab.one(3, { bytes: VALUE_BYTES });
         }
         lab.unreliable = false;
         lab.verify();
         const installed = lab.ids.map((id) => lab.sim.node(id).metrics().snapshotsInstalled);
-        if (away === 'cut off') assert.ok(Math.max(...installed) > 0, 'no snapshot was needed');
+        if (away === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
       },
     );
   }
 }
 
-test('SnapshotRPC3B: a minority is brought in line by a snapshot, and serves from it', async () => {
+test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can then form a quorum', async () => {
   await using lab = await Lab.open({ seed: 5201, replicas: 3, options: CUT });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'put', key: 'a', value: 'A' });
@@ -113,7 +114,7 @@ test('SnapshotRPC3B: a minority is brought in line by a snapshot, and serves fro
     // biome-ignore format: a table
     assert.ok(second.call({ op: 'get', key }).startsWith(value), key);
   }
-  assert.ok(lab.sim.node(three).metrics().snapshotsInstalled > 0, 'no snapshot was needed');
+  assert.ok(lab.sim.node(three).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
   lab.connect(...lab.ids);
   clerk.call({ op: 'put', key: 'e', value: 'E' });
   for (const [key, value] of [
@@ -143,13 +144,13 @@ const CUTTING = {
   verify: (lab: Lab) =>
     assert.ok(
       lab.ids.some((id) => lab.raft(id).firstIndex > 1),
-      'no log was cut',
+      'no log was compacted',
     ),
 };
 
 for (const [i, { name, ...options }] of RECOVER.entries()) {
   for (const seed of seeds(5301 + i)) {
-    seededTest(`${name}: each append is there once and in order, each read exact, and the log is cut`, seed, () =>
+    seededTest(`${name}: with log compaction, each append is applied once and in order, and each read returns the current value`, seed, () =>
       generic({ seed, ...options, ...CUTTING }),
     );
   }
@@ -157,12 +158,12 @@ for (const [i, { name, ...options }] of RECOVER.entries()) {
 
 for (const seed of seeds(5401)) {
   const title =
-    'SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B: fifteen clients, random keys, the log cut: linearizable';
+    'SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B: with log compaction, 15 clients see a linearizable history';
   const faults = { unreliable: true, crash: true, partitions: true };
   seededTest(title, seed, () => randomKeys({ seed, clients: 15, replicas: 7, ...faults, ...CUTTING }));
 }
 
-test('SnapshotSize3B: 400 writes of one key, and no log is longer than twice its limit at any time', async () => {
+test('SnapshotSize3B: during 400 writes to one key, the size of every log stays bounded', async () => {
   await using lab = await Lab.open({ seed: 5501, replicas: 3, options: CUT_SMALL });
   const clerk = new Clerk(lab);
   for (let i = 0; i < 200; i++) {
@@ -174,7 +175,7 @@ test('SnapshotSize3B: 400 writes of one key, and no log is longer than twice its
       const { firstIndex, lastIndex } = lab.raft(id);
       assert.ok(
         (lastIndex - firstIndex + 1) * RECORD_BYTES_MIN <= 3 * 16 * KiB,
-        `${lastIndex - firstIndex + 1} records`,
+        `${lastIndex - firstIndex + 1} entries`,
       );
     }
   }
@@ -182,7 +183,7 @@ test('SnapshotSize3B: 400 writes of one key, and no log is longer than twice its
   assert.ok(lab.ids.every((id) => lab.raft(id).firstIndex > 1));
 });
 
-test('Speed3B: the same appends as in Speed3A take no longer while the log is cut', async () => {
+test('Speed3B: with log compaction, 1,000 sequential appends still take less than 5 ms each', async () => {
   const { cut } = await appendOneByOne(5301, CUT_SMALL);
-  assert.ok(cut, 'the log was never cut');
+  assert.ok(cut, 'the log was never compacted');
 });

@@ -1,14 +1,14 @@
-// MIT 6.824, Speed3A and Speed3B: one client that waits for each answer is not made to wait for a tick.
+// The workload of Speed3A and Speed3B in MIT 6.824: the sequential requests of one client must not wait for a tick.
 import assert from 'node:assert/strict';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
 import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
 
 const APPENDS = 1_000;
-/** Two ways over the simulated network, and its disks. */
+/** Allows for round trips on the simulated network, and for disk writes. */
 const APPEND_MS_MAX = 5;
 
-/** @returns whether the leader's log was cut meanwhile */
+/** Runs the appends and asserts their average latency. Returns whether the leader's log was compacted. */
 export async function appendOneByOne(seed: number, options: Partial<ReplicaOptions> = {}): Promise<{ cut: boolean }> {
   await using lab = await Lab.open({ seed, replicas: 3, options });
   const clerk = new Clerk(lab);

@@ -1,15 +1,16 @@
-// Followers that a majority does without are told late. Nobody waits long for that, whichever of them is lost.
+// Thrifty replication: followers that the quorum does not need receive entries later. A stalled follower must delay
+// writes only briefly.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { Lab } from '../support/simulated/lab.js';
 
-/** Returns how long it took. */
+/** Commits one write, and returns its latency in milliseconds. */
 function write(lab: Lab, leader: number): number {
   const start = lab.now;
   const proposal = lab.propose(leader);
   assert.ok(proposal !== null);
-  lab.until(() => lab.answerTo(proposal) === 'written', 'the answer');
+  lab.until(() => lab.answerTo(proposal) === 'written', 'the response');
   return lab.now - start;
 }
 
@@ -20,7 +21,7 @@ async function open(seed: number, spareMs = REPLICA_LIMITS.spareMs): Promise<Lab
   return lab;
 }
 
-test('writes one after the other cost fewer messages, and all replicas have them in the end', async () => {
+test('with thrifty replication, sequential writes need fewer messages and still reach all replicas', async () => {
   const messagesWith = async (spareMs: number): Promise<number> => {
     await using lab = await open(6101, spareMs);
     const [leader, before] = [lab.leader(), lab.traffic()];
@@ -31,11 +32,11 @@ test('writes one after the other cost fewer messages, and all replicas have them
     return messages;
   };
   const [thrifty, lavish] = [await messagesWith(40), await messagesWith(0)];
-  assert.ok(lavish >= 400 && thrifty < 0.65 * lavish, `${thrifty} and ${lavish} messages`);
+  assert.ok(lavish >= 400 && thrifty < 0.65 * lavish, `${thrifty} messages with thrifty replication, ${lavish} without`);
 });
 
 for (const place of [1, 2]) {
-  test(`a follower whose disk stands still delays one write by spareMs, and no other; follower ${place}`, async () => {
+  test(`when the disk of follower ${place} stalls, at most one write is delayed, by about followerDelayMs`, async () => {
     await using lab = await open(6102, 20);
     const leader = lab.leader();
     for (let i = 0; i < 3; i++) write(lab, leader);

@@ -1,5 +1,5 @@
-// MIT 6.824, part 2B: bounds on messages and bytes. The labs count calls, each a message and an answer; here messages are
-// counted, so that one call of theirs is two. In three replicas a leader has two followers to tell.
+// Bounds on messages and bytes from MIT 6.824, lab 2B. The labs count RPCs and these tests count messages, so one RPC
+// equals two messages: a request and a response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BATCH_BYTES_EMPTY, COMMAND_HEADER_BYTES } from '../../ts/proto/command-batch.js';
@@ -11,12 +11,13 @@ import { Lab, type Proposal } from '../support/simulated/lab.js';
 import { Asker } from '../support/simulated/simulation.js';
 
 const FOLLOWERS = 2;
-const EACH = 2 * FOLLOWERS; // one message to every follower, and the answers
+const EACH = 2 * FOLLOWERS; // One request to each follower, and its response.
 const HEARTBEAT_MS = 100;
-const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // with one message
-const RECORD_BYTES = RECORD_HEADER_BYTES + BATCH_BYTES_EMPTY + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64; // the key, paddings
+const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // A frame with one message.
+// 64 allows for the key and padding.
+const RECORD_BYTES = RECORD_HEADER_BYTES + BATCH_BYTES_EMPTY + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
 
-/** Those that go out however little there is to say. */
+/** Returns the maximum number of heartbeats and heartbeat responses in `ms` milliseconds. */
 const heartbeats = (ms: number): number => EACH * (Math.floor(ms / HEARTBEAT_MS) + 1);
 
 async function quietLab(seed: number): Promise<{ readonly lab: Lab; readonly leader: number }> {
@@ -33,15 +34,15 @@ function proposeAt(lab: Lab, leader: number, bytes = 0): Proposal {
 }
 
 for (const seed of [2601, 2602, 2603]) {
-  test(`Count2B: a first leader costs at most 60 messages, the greetings and both its own records included; seed ${seed}`, async () => {
+  test(`Count2B: the first election, with handshakes and the leader's initial entries, costs at most 60 messages; seed ${seed}`, async () => {
     await using lab = await Lab.open({ seed, replicas: 3 });
-    lab.until(() => lab.ids.some((id) => lab.leads(id)) && lab.committedOn(2) === 3, 'a leader that all have heard of');
+    lab.until(() => lab.ids.some((id) => lab.leads(id)) && lab.committedOn(2) === 3, 'all replicas to commit the initial entries');
     const { messages, frames } = lab.traffic();
     assert.ok(frames >= messages && frames <= 60, `${frames} frames`);
   });
 }
 
-test('Count2B: with one candidate and one voter left, an election costs at most 13 messages besides heartbeats', async () => {
+test('Count2B: after the leader of three replicas crashes, the election costs at most 13 messages besides heartbeats', async () => {
   const { lab, leader } = await quietLab(2604);
   await using _ = lab;
   await lab.crash(leader);
@@ -51,15 +52,15 @@ test('Count2B: with one candidate and one voter left, an election costs at most 
   lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
   const elected = lab.now;
   lab.run(1_000);
-  assert.equal(lab.term(), term + 1, 'one campaign');
+  assert.equal(lab.term(), term + 1, 'the election must take exactly one term');
   const { messages } = lab.traffic(before);
-  // Pre-vote, vote, the leader's own two records, one after the other, and how far each is committed: asked, or told, and answered. Both
-  // notice at once that the leader is gone, so one of them asks for a pre-vote in vain.
+  // Six request-response pairs: pre-vote, vote, the new leader's two initial entries, and a commit index update for
+  // each. Both followers detect the crash at once, so one extra pre-vote request is sent.
   const most = 6 * 2 + 1 + 2 * (Math.floor((lab.now - elected) / HEARTBEAT_MS) + 1);
   assert.ok(messages <= most, `${messages} messages, at most ${most}`);
 });
 
-test('Count2B: twelve proposals of one turn are one record: at most 4 messages for it, 4 for its commit, and heartbeats', async () => {
+test('Count2B: twelve proposals in one turn share one entry, and cost at most 8 messages besides heartbeats', async () => {
   const { lab, leader } = await quietLab(2605);
   await using _ = lab;
   const { lastIndex } = lab.raft(leader);
@@ -71,7 +72,7 @@ test('Count2B: twelve proposals of one turn are one record: at most 4 messages f
   assert.ok(messages <= 2 * EACH + heartbeats(lab.now - start), `${messages} messages`);
 });
 
-test('Count2B: twelve proposals, each after the one before it, cost at most 84 messages, and at most 8 each besides heartbeats', async () => {
+test('Count2B: twelve sequential proposals cost at most 84 messages in total, and at most 8 each besides heartbeats', async () => {
   const { lab, leader } = await quietLab(2606);
   await using _ = lab;
   const [start, before] = [lab.now, lab.traffic()];
@@ -88,7 +89,7 @@ test('Count2B: twelve proposals, each after the one before it, cost at most 84 m
   assert.ok(messages <= most, `${messages} messages, at most ${most}`);
 });
 
-test('Count2B: an idle second costs 40 messages, a heartbeat every 100 ms to each follower and its answer', async () => {
+test('Count2B: an idle second costs exactly 40 messages, all heartbeats and their responses', async () => {
   const { lab } = await quietLab(2607);
   await using _ = lab;
   const before = lab.traffic();
@@ -98,7 +99,7 @@ test('Count2B: an idle second costs 40 messages, a heartbeat every 100 ms to eac
   assert.equal(bytes, messages * FRAME_BYTES);
 });
 
-test('Count2B: fifty reads of one turn share one round: at most 4 messages besides heartbeats, and no record', async () => {
+test('Count2B: fifty reads in one turn share one ReadIndex round of at most 4 messages, and append no entry', async () => {
   const { lab, leader } = await quietLab(2608);
   await using _ = lab;
   const { lastIndex } = lab.raft(leader);
@@ -112,7 +113,7 @@ test('Count2B: fifty reads of one turn share one round: at most 4 messages besid
   assert.equal(lab.raft(leader).lastIndex, lastIndex);
 });
 
-test('RPCBytes2B: ten values of 5000 bytes travel once to each follower, with less than 260 bytes of their own, and messages of 168', async () => {
+test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 168 per message', async () => {
   const { lab } = await quietLab(2609);
   await using _ = lab;
   const first = lab.one(3, { retry: false });

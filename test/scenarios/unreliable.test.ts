@@ -1,4 +1,4 @@
-// MIT 6.824, part 2C: the tests on a network that loses one message in ten, delays the others, and reorders them.
+// Tests from MIT 6.824, lab 2C, on a network that drops 10% of messages, and delays and reorders the others.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
 import type { Agreement } from '../support/simulated/agreement.js';
@@ -6,7 +6,7 @@ import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(
-    `UnreliableAgree2C: 245 agreements, five at a time, each within 10 s though a tenth of all messages is lost`,
+    `UnreliableAgree2C: with 10% message loss, 245 proposals, five at a time, each commit within 10 s`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5 });
@@ -27,7 +27,7 @@ for (const seed of seeds(2401, 2402, 2403)) {
   );
 
   seededTest(
-    `Figure8Unreliable2C: leaders come and go while messages are lost and reordered: nothing applied is undone`,
+    `Figure8Unreliable2C: under leader changes, message loss and reordering, no applied entry is overwritten`,
     seed,
     async () => {
       await using lab = await Lab.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
@@ -44,7 +44,7 @@ for (const seed of seeds(2401, 2402, 2403)) {
       }
       lab.connect(...lab.ids);
       lab.one(5);
-      assert.ok(lab.raft(1).term > 20, `${lab.raft(1).term}: hardly any leaders`);
+      assert.ok(lab.raft(1).term > 20, `too few elections: the term is only ${lab.raft(1).term}`);
       lab.unreliable = false;
       lab.verify();
     },

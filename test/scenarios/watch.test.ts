@@ -1,4 +1,4 @@
-// Watches and keys that expire, while nodes and shards change: clients and nodes that ship, in virtual time.
+// Watches and key expiry while nodes and shards change, tested with the production client and nodes in virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -11,7 +11,7 @@ import { KEYS, ShardedStore } from '../support/simulated/sharded-store.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-/** Fills until the store is closed. */
+/** Returns an array to which the watch's events, and its error code if it fails, are appended in the background. */
 function listen(watch: Watch<string, string>): string[] {
   const heard: string[] = [];
   const run = async (): Promise<void> => {
@@ -30,7 +30,7 @@ async function cursorOf(store: ShardedStore, watch: Watch<string, string>): Prom
 }
 
 for (const seed of seeds(1, 2)) {
-  seededTest('Story: every change once and in order, through splits, moves and power failures', seed, async () => {
+  seededTest('a watch delivers every change once and in order across splits, moves and power failures', seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3, splits: '' });
     const watcher = (await store.connect()).as('utf8', 'utf8');
     const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
@@ -48,7 +48,7 @@ for (const seed of seeds(1, 2)) {
     for (const { id } of (await store.query()).shards) await store.wait(store.cluster.move(id, others));
     goesOn = false;
     await store.wait(writing);
-    // Those who serve it now have their history from snapshots.
+    // The nodes that now serve the shards received their change logs in snapshots.
     const late = listen((await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }));
     await store.pass(3_000);
     const story = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
@@ -60,7 +60,7 @@ for (const seed of seeds(1, 2)) {
   });
 }
 
-test('a large beginning has no gap, though its keys change and its shard splits between the pages', async () => {
+test('a watch with initial: true misses nothing when keys change and the shard splits between its initial pages', async () => {
   await using store = await ShardedStore.open({ seed: 3, nodes: 3, splits: '' });
   const kv = store.text;
   for (const key of KEYS) for (const sub of 'abcd') await store.wait(kv.put(key + sub, ' '.repeat(50_000)));
@@ -81,7 +81,7 @@ test('a large beginning has no gap, though its keys change and its shard splits 
     assert.ok(key.length === 1 ? '1234'.endsWith(values.join('')) : values.length === 1, `${key}: ${values}`);
 });
 
-test('a watch outlasts the time for which changes are kept; an old cursor is told that it is lost', async () => {
+test('an idle watch outlives the change log retention, while an expired cursor gets ERAFT_HISTORY_LOST or a reset', async () => {
   await using store = await ShardedStore.open({
     seed: 4,
     nodes: 3,
@@ -101,7 +101,7 @@ test('a watch outlasts the time for which changes are kept; an old cursor is tol
   assert.deepEqual([quiet, ...others], [['k=v'], ['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']]);
 });
 
-test('a watch ends by its signal, by return, and with its store', async () => {
+test('a watch ends when its signal aborts, its iterator returns, or its client closes', async () => {
   await using store = await ShardedStore.open({ seed: 5, nodes: 3, splits: '5' });
   const stop = new AbortController();
   const aborted = listen(store.text.watch({ signal: stop.signal }));
@@ -114,7 +114,7 @@ test('a watch ends by its signal, by return, and with its store', async () => {
   assert.deepEqual([aborted, (await ends).map((end) => end?.done)], [['ERAFT_ABORTED'], [true, true]]);
 });
 
-test('a key expires on time while nobody writes, after a split and under another leader; time without one does not count', async () => {
+test('a key expires on time without writes, across a split and a restart, and downtime does not count toward its TTL', async () => {
   await using store = await ShardedStore.open({ seed: 6, nodes: 3, splits: '' });
   const kv = store.text;
   await store.wait(kv.put('soon', '', { ttlMs: 20 }));
@@ -129,11 +129,11 @@ test('a key expires on time while nobody writes, after a split and under another
   const heard = listen(kv.watch({ key: 'z', initial: true }));
   await store.pass(14_000);
   assert.deepEqual(heard, ['z=1', 'ready']);
-  await store.until(() => heard.includes('z gone'), 'its end', 15_000);
+  await store.until(() => heard.includes('z gone'), 'the key to expire', 15_000);
 });
 
 for (const splits of ['', 'm']) {
-  test(`keys get no time back when leadership is handed over, ${splits === '' ? 'with one shard' : 'of a shard'}`, async () => {
+  test(`leadership transfers do not extend a TTL ${splits === '' ? 'in an unsharded store' : 'in a sharded store'}`, async () => {
     await using store = await ShardedStore.open({ seed: 8, nodes: 3, splits });
     await store.wait(store.text.put('z', '', { ttlMs: 12_000 }));
     for (let round = 0; round < 4; round++) {
@@ -145,22 +145,22 @@ for (const splits of ['', 'm']) {
   });
 }
 
-test('a watch goes on while the disk of any one node stands still', async () => {
+test('a watch keeps delivering changes while the disk of any one node is stalled', async () => {
   await using store = await ShardedStore.open({ seed: 9, nodes: 3 });
   const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
-  await store.until(() => heard.includes('ready'), 'the beginning');
+  await store.until(() => heard.includes('ready'), 'the ready event');
   for (const id of store.sim.ids) {
     store.sim.process(id).stalled = true;
     for (const value of [`${id}a`, `${id}b`]) {
       await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value))));
-      await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 8_000);
+      await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all changes to ${value}`, 8_000);
     }
     store.sim.process(id).stalled = false;
     await store.pass(2_000);
   }
 });
 
-test('a storage that fails under the timer of expiry ends its replica, not the process', async (t) => {
+test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
   await using store = await ShardedStore.open({ seed: 11, nodes: 1, splits: '' });
   await store.wait(store.text.put('k', '', { ttlMs: 100 }));
   t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('injected failure'));
@@ -170,12 +170,12 @@ test('a storage that fails under the timer of expiry ends its replica, not the p
   assertMentions(failed.message, 'injected failure');
 });
 
-test('a watch leaves a node that is cut off from the others', async () => {
+test('a watch fails over from a node that is partitioned from the other nodes', async () => {
   await using store = await ShardedStore.open({ seed: 7, nodes: 3 });
   const heard = listen((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
   const write = async (value: string): Promise<void> => {
     await store.wait(Promise.all(KEYS.map((key) => store.text.put(key, value))));
-    await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all of ${value}`, 15_000);
+    await store.until(() => KEYS.every((key) => heard.includes(`${key}=${value}`)), `all changes to ${value}`, 15_000);
     await store.pass(1_500);
   };
   for (const value of 'abc') await write(value);
@@ -189,7 +189,7 @@ test('a watch leaves a node that is cut off from the others', async () => {
 });
 
 for (const nodes of [1, 3]) {
-  test(`a leader of ${nodes} that stops in order gives keys no time back`, async () => {
+  test(`a graceful restart of the leader does not extend a TTL in a ${nodes}-node cluster`, async () => {
     await using store = await ShardedStore.open({ seed: 8, nodes, splits: '' });
     await assert.rejects(
       store.text.put('k', '', { ttl: 5_000 } as object),
@@ -206,15 +206,16 @@ for (const nodes of [1, 3]) {
   });
 }
 
-test('watches that end soon give their places back soon', async () => {
+test('aborted watches promptly stop counting toward watchesMax', async () => {
   await using store = await ShardedStore.open({ seed: 9, nodes: 3, splits: '', serverLimits: { watchesMax: 4 } });
   for (let round = 0; round < 5; round++) {
     const ending = new AbortController();
-    const keys = [...'abcd'].map((letter) => `${letter}${round}`); // a change of an old key would free its place
+    // Use new keys, because a change to an old key would also free its watch slot.
+    const keys = [...'abcd'].map((letter) => `${letter}${round}`);
     const heard = keys.map((key) => listen(store.text.watch({ key, signal: ending.signal })));
     for (const key of keys) await store.wait(store.text.put(key, 'x'));
     await store.until(() => heard.every(({ length }) => length === 1), `the changes of round ${round}`, 2_000);
-    await store.pass(10); // each asks for the next change
+    await store.pass(10); // Let each watch send its request for the next change.
     ending.abort();
   }
 });

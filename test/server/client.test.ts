@@ -1,4 +1,4 @@
-// A client of another process, over the wire, on both fronts: the interface that a store in one's own process has.
+// Tests `Client` over the network against a real node, on both HTTP backends.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client.js';
@@ -9,7 +9,7 @@ import { serve, stop, withServed } from '../support/served-replica.js';
 
 for (const kind of FRONTS) {
   describe(`client over ${kind}`, { timeout: TEST_MS }, () => {
-    test('reads and writes, thousands in one turn, and what HTTP sees is the same', () =>
+    test('thousands of writes issued in one turn are visible to reads, scans and HTTP', () =>
       withServed(kind, async ({ server }) => {
         await using client = await Client.connect(server.address);
         const kv = client.as('utf8', 'utf8');
@@ -24,7 +24,7 @@ for (const kind of FRONTS) {
         assert.deepEqual([leader, replicas.length], [1, 1]);
       }));
 
-    test('large values in many calls arrive whole', () =>
+    test('large values that are written and read concurrently arrive intact', () =>
       withServed(kind, async ({ server }) => {
         await using client = await Client.connect(server.address);
         const value = Buffer.alloc(900_000, 'eraft');
@@ -35,7 +35,7 @@ for (const kind of FRONTS) {
         for (const got of values) assert.ok(got !== undefined && Buffer.compare(got, value) === 0);
       }));
 
-    test('goes on when its server comes back, each write once', () =>
+    test('after a server restart, the client reconnects and applies each pending write once', () =>
       withFolder(async (dir) => {
         let served = await serve(kind, dir);
         const { port, address } = served.server;
@@ -52,7 +52,7 @@ for (const kind of FRONTS) {
         }
       }));
 
-    test('a port in use is told before anything is opened', () =>
+    test('listening on a port that is in use fails with ERAFT_PORT_IN_USE', () =>
       withServed(kind, async ({ server }) => {
         for (const other of FRONTS) {
           await assert.rejects(Server.listen({ server: other, port: server.port }), { code: 'ERAFT_PORT_IN_USE' });

@@ -1,4 +1,4 @@
-// What all connections of a server share: turns, and room for each.
+// Tests the state that all connections of a server share: per-turn batching of responses, and the memory limit.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -11,7 +11,7 @@ import type { FrontConnection } from '../../ts/server/fronts/front.js';
 import { SERVER_LIMITS, Server } from '../../ts/server/server.js';
 import { FakeReplica, HELLO, work } from './fake-replica.js';
 
-test('the answers of one turn leave in one write, and those of the next in another', async () => {
+test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
   const writes: number[][] = [];
   const front: FrontConnection = {
     remote: '',
@@ -37,7 +37,7 @@ test('the answers of one turn leave in one write, and those of the next in anoth
   connection.closed(1000);
 });
 
-test('whatever some clients ask for, there is room for others', () => {
+test('when some clients flood the server, a request from another client is still admitted', () => {
   const hub = new ConnectionHub({ ...SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT);
   const replica = new FakeReplica();
   hub.serve(replica);
@@ -57,7 +57,7 @@ test('whatever some clients ask for, there is room for others', () => {
   assert.equal(hub.held.bytes, 0);
 });
 
-test('limits that contradict each other are refused, by name', async () => {
+test('invalid or contradictory limits are rejected with an error that names the limit', async () => {
   for (const limits of [{ pauseBytes: 64 * MiB }, { idleSeconds: 9 }, { connectionsMax: 0 }, { bytesInFlightMax: 1 }]) {
     await assert.rejects(Server.listen({ limits }), (error) => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_CONFIG');

@@ -1,4 +1,5 @@
-// A client's connection, from hello to goodbye, on both fronts: what is refused, what waits, what is closed.
+// Tests the life cycle of a client's WebSocket connection on both HTTP backends: handshake, limits, backpressure and
+// shutdown.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
@@ -50,7 +51,7 @@ for (const kind of FRONTS) {
       return client;
     };
 
-    test('answers hello with welcome and the leader, and tells each change of leader', async () => {
+    test('a hello is answered with a welcome and the leader, and each leader change is pushed to the client', async () => {
       await withServer({}, async (server, replica) => {
         const client = await Messages.open(server.port);
         client.send(encodeHello({ ...HELLO, cluster: '' }));
@@ -68,7 +69,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a burst of tiny frames leaves the others their turns', async () => {
+    test('a burst of small frames is processed over several turns', async () => {
       await withServer({ framesInFlightMax: 100 }, async (server, replica) => {
         const client = await greeted(server);
         let now = 0;
@@ -81,13 +82,14 @@ for (const kind of FRONTS) {
         };
         for (let request = 1; request <= 2_000; request += 1) client.send(work(request));
         for (let request = 1; request <= 2_000; request += 1) assert.equal(await nextAnswer(client), request);
-        assert.ok(most <= 200, `${most} in one turn`); // the turns of this test are not exactly those of the server
+        // Twice the limit, because the turns that this test counts are not aligned with the server's.
+        assert.ok(most <= 200, `${most} frames were processed in one turn`);
         client.ws.close();
         await client.closed();
       });
     });
 
-    test('refuses another version and another cluster with an error, then closes', async () => {
+    test('a hello with an unsupported version or another cluster id gets an error, and the connection is closed', async () => {
       await withServer({}, async (server) => {
         for (const [hello, code] of [
           [{ ...HELLO, versionMin: 2, versionMax: 9 }, 'ERAFT_VERSION'],
@@ -101,7 +103,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('refuses work before hello, a second hello, text and short frames', async () => {
+    test('a request before hello, a second hello, or a text or malformed frame closes the connection', async () => {
       await withServer({}, async (server, replica) => {
         const early = await Messages.open(server.port);
         early.send(work(1));
@@ -123,7 +125,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('an unknown kind is answered with an error, and the connection goes on', async () => {
+    test('an unknown frame kind gets an error, and the connection stays usable', async () => {
       await withServer({}, async (server, replica) => {
         replica.answerNow = () => 0;
         const client = await greeted(server);
@@ -135,7 +137,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('closes a connection that says nothing', async () => {
+    test('a connection that sends no hello is closed after the handshake timeout', async () => {
       await withServer({ handshakeMs: 20 }, async (server) => {
         const client = await Messages.open(server.port);
         assert.deepEqual(await nextError(client), ['ERAFT_BAD_REQUEST', 0]);
@@ -143,7 +145,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('answers in the order that the replica chose, each request once', async () => {
+    test('requests that complete out of order get one response each, in completion order', async () => {
       await withServer({}, async (server, replica) => {
         const client = await greeted(server);
         for (let n = 1; n <= 50; n += 1) client.send(work(n));
@@ -156,7 +158,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a request number in use ends the connection: answers could not be told apart', async () => {
+    test('reusing the id of a request in flight closes the connection', async () => {
       await withServer({}, async (server, replica) => {
         const client = await greeted(server);
         client.send(work(9));
@@ -164,11 +166,11 @@ for (const kind of FRONTS) {
         assert.deepEqual(await nextError(client), ['ERAFT_BAD_REQUEST', 0]);
         await client.closed();
         assert.equal(replica.held[0]?.from.alive, false);
-        replica.held[0]?.answer(); // to nobody
+        replica.held[0]?.answer(); // A response on a closed connection must be harmless.
       });
     });
 
-    test('refuses more frames and more bytes than may be in flight, not applied', async () => {
+    test('a request over the in-flight frame or byte limit is rejected with ERAFT_OVERLOADED', async () => {
       await withServer({ framesInFlightMax: 2 }, async (server, replica) => {
         const client = await greeted(server);
         for (const n of [1, 2, 3]) client.send(work(n));
@@ -196,7 +198,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('refuses a connection over the limit, before serving and while closing', async () => {
+    test('a connection gets 503 before the server has a node, and when the connection limit is reached', async () => {
       const server = await Server.listen({ server: kind, limits: { connectionsMax: 1 } });
       assert.equal(await Messages.refused(server.port), 503);
       assert.equal((await http(server.port, '/health')).status, 200);
@@ -208,7 +210,7 @@ for (const kind of FRONTS) {
       await server.close();
     });
 
-    test('a web page does not get through', async () => {
+    test('a request with a foreign Origin or Host header gets 403', async () => {
       await withServer({}, async (server) => {
         assert.equal(await Messages.refused(server.port, '/v1/ws', { Origin: 'http://evil.example' }), 403);
         assert.equal(await Messages.refused(server.port, '/v1/ws', { Host: 'rebound.example' }), 403);
@@ -216,7 +218,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a frame over the limit closes its connection alone', async () => {
+    test('an oversized frame closes only its own connection', async () => {
       await withServer({}, async (server, replica) => {
         replica.answerNow = () => 0;
         const big = await greeted(server);
@@ -229,10 +231,11 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a client that reads late is paused, and then gets every answer', async () => {
+    test('a slow reader is paused, and receives every response once it resumes', async () => {
       const limits = { pauseBytes: 256 * KiB, pausedBytesMax: 8 * MiB };
       await withServer(limits, async (server, replica) => {
-        replica.answerNow = () => MiB; // all at once, if the frames come so: less than what ends a connection
+        // Small enough that all responses together stay below the limit that closes a connection.
+        replica.answerNow = () => MiB;
         const client = await greeted(server);
         client.ws.pause();
         for (let n = 1; n <= 48; n += 1) client.send(work(n));
@@ -243,7 +246,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a client that never reads is paused, then closed', async () => {
+    test('a client that never reads is paused, then disconnected', async () => {
       const limits = { pauseBytes: 256 * KiB, slowReaderMs: 20 };
       await withServer(limits, async (server, replica) => {
         replica.answerNow = () => MiB;
@@ -256,9 +259,10 @@ for (const kind of FRONTS) {
       });
     });
 
-    // ws stops reading from the socket, so there the sender's own system makes it wait; uWebSockets.js cannot.
+    // Only uWebSockets.js needs this limit. The ws backend stops reading from the socket, so TCP flow control blocks
+    // the sender.
     if (kind === 'uws') {
-      test('a client that sends and never reads is closed when too much waits', async () => {
+      test('a paused client that keeps sending is disconnected when its queue exceeds pausedBytesMax', async () => {
         const limits = { pauseBytes: 64 * KiB, pausedBytesMax: LIMITS.clientFrameBytesMax, slowReaderMs: 60_000 };
         await withServer(limits, async (server, replica) => {
           replica.answerNow = () => 4 * MiB - 16;
@@ -271,7 +275,7 @@ for (const kind of FRONTS) {
       });
     }
 
-    test('closing answers what is in flight, and says goodbye', async () => {
+    test('shutdown completes requests in flight, rejects new ones and closes with code 1001', async () => {
       await withServer({ drainMs: 60_000 }, async (server, replica) => {
         const client = await greeted(server);
         client.send(work(1));
@@ -288,7 +292,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('closing keeps nobody who waits for nothing: its client can go on elsewhere', async () => {
+    test('shutdown closes each connection as soon as it has no requests in flight', async () => {
       await withServer({ drainMs: 60_000 }, async (server, replica) => {
         const [patient, idle, busy] = [await greeted(server), await greeted(server), await greeted(server)];
         patient.send(work(1));
@@ -306,7 +310,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a connection that is cut gives everything back', async () => {
+    test('an abruptly closed connection releases its in-flight frames and bytes', async () => {
       await withServer({}, async (server, replica) => {
         const client = await greeted(server);
         client.send(work(1));
@@ -319,7 +323,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('half a handshake and noise on the port do no harm', async () => {
+    test('an incomplete handshake and garbage on the port do not affect other clients', async () => {
       await withServer({}, async (server) => {
         const socket = await raw(server.port);
         socket.write('GET /v1/ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n');
@@ -333,7 +337,7 @@ for (const kind of FRONTS) {
   });
 }
 
-/** Waits until /metrics shows this value. */
+/** Polls /metrics until the metric `name` equals `value` (or exceeds it, if `orMore` is set). */
 async function metric(server: Server, name: string, value: number, orMore = false): Promise<void> {
   const line = new RegExp(`^${name}\\{[^}]*\\} (\\S+)$`, 'm');
   for (;;) {
@@ -344,5 +348,6 @@ async function metric(server: Server, name: string, value: number, orMore = fals
 }
 
 async function paused(server: Server): Promise<void> {
-  return metric(server, 'eraft_connections_paused_total', 1, true); // again and again, until the system's buffers are full
+  // A connection can be paused several times before the kernel's socket buffers are full.
+  return metric(server, 'eraft_connections_paused_total', 1, true);
 }

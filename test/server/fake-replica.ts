@@ -1,4 +1,4 @@
-// A replica that does as it is told: the server's own behaviour is tested against it, without Raft and storage.
+// A fake node whose responses are controlled by the test. It lets tests run the server without Raft or storage.
 
 import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
@@ -15,7 +15,7 @@ export const CLUSTER = '0123456789abcdef0123456789abcdef';
 export interface HeldFrame {
   readonly header: FrameHeader;
   readonly from: Requester;
-  /** Answers with so many bytes of body. */
+  /** Sends a response with a body of `bytes` bytes. */
   answer(bytes?: number): void;
 }
 
@@ -27,9 +27,9 @@ export class FakeReplica implements ServedReplica, ServedService {
   readonly replica = 7;
   leader: ServedLeader = { id: 7, address: '127.0.0.1:2460' };
   endpoints = '127.0.0.1:2460,other:1';
-  /** Frames that are neither hello nor answered at once. */
+  /** The requests that were left for the test to respond to. */
   readonly held: HeldFrame[] = [];
-  /** What a frame is answered with at once; undefined: it is held. */
+  /** Returns the body size of an immediate response to a request, or undefined to add the request to `pending`. */
   answerNow: ((header: FrameHeader) => number | undefined) | undefined;
   readonly snapshots = {
     compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
@@ -64,7 +64,7 @@ export class FakeReplica implements ServedReplica, ServedService {
     }
   }
 
-  /** Resolves when so many frames are held. */
+  /** Resolves when `pending` has at least `count` requests. */
   async holds(count: number): Promise<void> {
     while (this.held.length < count) {
       await new Promise<void>((resolve) => {
@@ -74,7 +74,7 @@ export class FakeReplica implements ServedReplica, ServedService {
   }
 
   resume(): void {
-    // Frames wait until the test answers them.
+    // Nothing to resume: requests stay pending until the test responds to them.
   }
 
   readonly shardCount = 1;
@@ -156,6 +156,7 @@ export class FakeReplica implements ServedReplica, ServedService {
 
 export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER, client: 'test' };
 
+/** Returns a write frame with the request id `request` and a body of `bytes` zeros. */
 export function work(request: number, bytes = 8): Uint8Array {
   return frameOf(FRAME.write, 1, request, 0, new Uint8Array(bytes));
 }

@@ -1,4 +1,4 @@
-// What a front does with peers that are slow, silent, many or odd: the same on both.
+// Tests that both HTTP backends treat slow, idle, excess and malformed connections in the same way.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
@@ -14,7 +14,7 @@ type Answer = (request: FrontRequest, response: FrontResponse) => void;
 
 const OK: Answer = (_, response) => response.send(200, {}, 'ok');
 
-/** All that arrives, until it matches. */
+/** Reads from `socket` until the received text matches `end`, and returns the text. */
 async function readUntil(socket: Socket, end: RegExp): Promise<string> {
   let text = '';
   while (!end.test(text)) {
@@ -40,8 +40,8 @@ for (const kind of FRONTS) {
     }
   };
 
-  describe(`front ${kind}: limits`, { timeout: TEST_MS }, () => {
-    test('HEAD gets the head that GET would, and the connection goes on', () => {
+  describe(`backend ${kind}: limits`, { timeout: TEST_MS }, () => {
+    test('HEAD returns the headers of GET without a body, and the connection stays usable', () => {
       const answer: Answer = ({ path }, response) => {
         if (path === '/whole') response.send(200, { ETag: '"7"' }, 'x'.repeat(100_000));
         else if (path === '/stream') {
@@ -63,7 +63,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('who offers HTTP/2 is answered as HTTP/1.1, body and all', () => {
+    test('a request that offers an HTTP/2 upgrade is served as HTTP/1.1, including its body', () => {
       const echo: Answer = (request, response) => {
         void request.body(100).then((body) => response.send(200, {}, `${request.path} ${Buffer.from(body)}.`));
       };
@@ -80,7 +80,7 @@ for (const kind of FRONTS) {
     });
 
     test(
-      'an offer behind a request that is not answered yet ends no server',
+      'an upgrade offer that is pipelined after an unanswered request does not crash the server',
       { skip: kind !== 'ws' && 'applies to ws only' },
       () =>
         withFront(
@@ -97,7 +97,7 @@ for (const kind of FRONTS) {
         ),
     );
 
-    test('who is refused a WebSocket keeps no place', { skip: kind !== 'ws' && 'applies to ws only' }, () =>
+    test('a rejected WebSocket upgrade frees its connection slot', { skip: kind !== 'ws' && 'applies to ws only' }, () =>
       withFront(
         OK,
         async ({ port }) => {
@@ -112,9 +112,9 @@ for (const kind of FRONTS) {
       ),
     );
 
-    test('two different lengths of one body are refused', () =>
+    test('a request with two different Content-Length headers gets 400', () =>
       withFront(
-        () => assert.fail('taken'),
+        () => assert.fail('the request must not reach the handler'),
         async (front) => {
           const socket = await raw(front.port);
           socket.write('PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab');
@@ -123,7 +123,7 @@ for (const kind of FRONTS) {
         },
       ));
 
-    test('every request of a pipeline hears that the peer has left', async () => {
+    test('when the client disconnects, every pipelined response finishes', async () => {
       const left: string[] = [];
       const arrived = signal();
       const all = signal();
@@ -135,7 +135,7 @@ for (const kind of FRONTS) {
         });
         if (path === last) arrived.fire();
       };
-      // uWebSockets.js takes the second request when the first has been answered.
+      // uWebSockets.js dispatches the second request only after the response to the first.
       const [last, expected] = kind === 'ws' ? ['/second', 2] : ['/first', 1];
       await withFront(answer, async (front) => {
         const socket = await raw(front.port);
@@ -148,7 +148,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a body that does not arrive in time is given up', async () => {
+    test('a request body that does not arrive in time fails with 408 and releases its memory', async () => {
       const failed = signal<unknown>();
       const answer: Answer = (request, response) => {
         request.body(100).catch((error: unknown) => {
@@ -168,7 +168,7 @@ for (const kind of FRONTS) {
       await withFront(answer, body, { httpRequestMs: 50 });
     });
 
-    test('connections of every kind have one limit, silent ones too', () =>
+    test('HTTP, WebSocket and idle connections count towards the same limit', () =>
       withFront(
         OK,
         async (front) => {
@@ -180,7 +180,7 @@ for (const kind of FRONTS) {
           for (const socket of [silent, one]) socket.destroy();
           client.ws.terminate();
           for (;;) {
-            // Until the server has noticed.
+            // Retry until the server has noticed the closed connections.
             const answer = await http(front.port, '/').catch(() => undefined);
             if (answer?.status === 200) break;
           }
@@ -190,7 +190,7 @@ for (const kind of FRONTS) {
         { socketsMax: 3 },
       ));
 
-    test('an answer may take longer than a connection may be idle', () => {
+    test('the idle timeout does not close a connection that is waiting for its response', () => {
       const slow: Answer = (_, response) => void setTimeout(() => response.send(200, {}, 'at last'), 150);
       const body = async (front: Front): Promise<void> => {
         assert.equal((await http(front.port, '/')).body.toString(), 'at last');
@@ -199,7 +199,7 @@ for (const kind of FRONTS) {
     });
 
     for (const way of ['whole', 'streamed'] as const) {
-      test(`a ${way} answer that nobody reads ends its connection, in time`, async () => {
+      test(`a ${way} response that the client does not read is aborted after the idle timeout`, async () => {
         const over = signal<boolean>();
         const answer: Answer = (_, response) => {
           const part = Buffer.alloc(32 * 1024 * 1024);

@@ -1,4 +1,4 @@
-// The WebSocket half of a front: both keep the same promises.
+// Tests that both HTTP backends implement the same WebSocket contract.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
@@ -10,8 +10,8 @@ import { FRONT_OPTIONS, FRONTS, fronted, Messages, NO_EVENTS, signal } from '../
 for (const kind of FRONTS) {
   const withFront = fronted(kind);
 
-  describe(`front ${kind}: WebSocket`, { timeout: TEST_MS }, () => {
-    test('echoes frames in order, many in one write', async () => {
+  describe(`backend ${kind}: WebSocket`, { timeout: TEST_MS }, () => {
+    test('frames that are sent in batches arrive in order', async () => {
       const open = (connection: FrontConnection): ConnectionEvents => ({
         ...NO_EVENTS,
         frame: (bytes, binary) => {
@@ -31,7 +31,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('delivers nothing while paused, and everything after', async () => {
+    test('a paused connection delivers no frames, and delivers all of them after resume', async () => {
       const paused = signal<FrontConnection>();
       const all = signal();
       const seen: number[] = [];
@@ -66,7 +66,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('closes a connection whose frame is over the limit', async () => {
+    test('an oversized frame closes the connection', async () => {
       const closed = signal<number>();
       const open = (): ConnectionEvents => ({
         frame: () => assert.fail('an oversized frame arrived'),
@@ -83,7 +83,7 @@ for (const kind of FRONTS) {
       await withFront({ open }, body, { frameBytesMax: 10_000 });
     });
 
-    test('says when a peer does not read, and never drops a frame in silence', async () => {
+    test('when the client does not read, send returns false and the connection is closed', async () => {
       const closed = signal<number>();
       const refused = signal();
       let taken = 0;
@@ -109,7 +109,7 @@ for (const kind of FRONTS) {
       await withFront({ open }, body, { bufferedBytesMax: 4 * 1024 * 1024 });
     });
 
-    test('reports what is buffered, and when it drains', async () => {
+    test('bufferedBytes grows while the client does not read, and a drain is reported once it does', async () => {
       const buffered = signal<FrontConnection>();
       const drained = signal();
       const open = (connection: FrontConnection): ConnectionEvents => ({
@@ -133,14 +133,14 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('refuses an upgrade with a status, at another path with 404', async () => {
+    test('a rejected upgrade gets the status from the handler, and an upgrade at another path gets 404', async () => {
       await withFront({ refusal: () => ({ status: 503, body: 'full\n' }) }, async (front) => {
         assert.equal(await Messages.refused(front.port), 503);
         assert.equal(await Messages.refused(front.port, '/other'), 404);
       });
     });
 
-    test('says goodbye with code and reason, and everything is a no-op afterwards', async () => {
+    test('close sends its code and reason, and later calls are no-ops', async () => {
       const closed = signal<FrontConnection>();
       const open = (connection: FrontConnection): ConnectionEvents => ({
         frame: (_, binary) => {
@@ -157,7 +157,7 @@ for (const kind of FRONTS) {
         assert.equal((await client.next()).toString(), 'last words');
         assert.deepEqual(await client.closed(), { code: 1008, reason: 'because' });
         const connection = await closed.promise;
-        assert.equal(connection.send([Buffer.alloc(1)]), true, 'nobody is to blame for not reading');
+        assert.equal(connection.send([Buffer.alloc(1)]), true, 'a send on a closed connection must not report a slow reader');
         assert.equal(connection.bufferedBytes, 0);
         connection.pause();
         connection.resume();
@@ -166,7 +166,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('closing ends every connection, twice is once, and the port is free again', async () => {
+    test('closing the backend ends every connection, is idempotent and frees the port', async () => {
       const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
       const front = await openFront(kind, FRONT_OPTIONS, handlers, SILENT);
       const client = await Messages.open(front.port);

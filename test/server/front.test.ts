@@ -1,4 +1,4 @@
-// Both fronts keep the same promises: one suite, two implementations.
+// Tests that both HTTP backends implement the same HTTP contract.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
@@ -10,7 +10,7 @@ import { openFront } from '../../ts/server/fronts/fronts.js';
 import { TEST_MS } from '../support/directories.js';
 import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from '../support/http.js';
 
-test('auto chooses uWebSockets.js: it loads here', async () => {
+test('auto selects uWebSockets.js when it can be loaded', async () => {
   const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
   const front = await openFront('auto', FRONT_OPTIONS, handlers, SILENT);
   assert.equal(front.kind, 'uws');
@@ -20,8 +20,8 @@ test('auto chooses uWebSockets.js: it loads here', async () => {
 for (const kind of FRONTS) {
   const withFront = fronted(kind);
 
-  describe(`front ${kind}: HTTP`, { timeout: TEST_MS }, () => {
-    test('hands over method, path, query and headers as they were sent', async () => {
+  describe(`backend ${kind}: HTTP`, { timeout: TEST_MS }, () => {
+    test('the handler receives the method, path, query and headers unchanged', async () => {
       const request = (r: FrontRequest, response: FrontResponse): void => {
         const seen = [r.method, r.path, r.query, r.header('if-match'), r.header('if-none-match')];
         response.send(201, { 'X-Test': 'a' }, JSON.stringify(seen));
@@ -39,14 +39,14 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a path of the longest legal key, percent-encoded, passes', async () => {
+    test('a path with the longest valid key, percent-encoded, is accepted', async () => {
       await withFront({ request: (r, response) => response.send(200, {}, String(r.path.length)) }, async (front) => {
         const path = `/${'%41'.repeat(4_096)}`;
         assert.equal((await http(front.port, path)).body.toString(), String(path.length));
       });
     });
 
-    test('collects a body, and answers after the handler has returned', async () => {
+    test('a handler can read the whole body and respond asynchronously', async () => {
       const request = (r: FrontRequest, response: FrontResponse): void => {
         void r.body(1_000_000).then((body) => response.send(200, {}, body));
       };
@@ -59,7 +59,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('refuses a body over the limit, announced or not', async () => {
+    test('a body over the limit is rejected, with or without Content-Length', async () => {
       const errors: unknown[] = [];
       const request = (r: FrontRequest, response: FrontResponse): void => {
         r.body(1_000).catch((error: unknown) => {
@@ -90,7 +90,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a response that breaks off has its last words, and no proper end', async () => {
+    test('an aborted stream delivers its final chunk, but no chunked terminator', async () => {
       const request = async (_: FrontRequest, response: FrontResponse): Promise<void> => {
         response.start(200, {});
         response.write('a'.repeat(100_000));
@@ -109,7 +109,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a peer that leaves in the middle of its body ends the wait for it', async () => {
+    test('a client that disconnects in the middle of its body makes the read fail with ERAFT_ABORTED', async () => {
       const started = signal();
       const failed = signal<unknown>();
       const request = (r: FrontRequest, response: FrontResponse): void => {
@@ -129,7 +129,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a peer that leaves before the answer is told, and the late answer does no harm', async () => {
+    test('a disconnect before the response is reported to the handler, and a late response is ignored', async () => {
       const arrived = signal<FrontResponse>();
       const aborted = signal();
       const request = (_: FrontRequest, response: FrontResponse): void => {
@@ -153,7 +153,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a streamed response waits for its reader, and arrives whole', async () => {
+    test('a streamed response waits for a slow reader and arrives complete', async () => {
       const blocked = signal();
       const chunk = Buffer.alloc(256 * 1024, 'abcdefgh');
       let chunks = 0;
@@ -172,14 +172,14 @@ for (const kind of FRONTS) {
       await withFront({ request: (r, response) => void request(r, response) }, async (front) => {
         const call = httpRequest({ host: '127.0.0.1', port: front.port, agent: false }).end();
         const [response] = await once(call, 'response');
-        await blocked.promise; // nothing is read until the writer has noticed
+        await blocked.promise; // Start reading only after the writer has seen backpressure.
         let bytes = 0;
         for await (const part of response) bytes += part.length;
         assert.equal(bytes, chunks * chunk.length);
       });
     });
 
-    test('a response that is broken off cannot be taken for a whole one', async () => {
+    test('a response that is destroyed midway causes an error at the client', async () => {
       const request = (_: FrontRequest, response: FrontResponse): void => {
         response.start(200, {});
         response.write('part');
@@ -190,7 +190,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('bytes that are not HTTP end their connection alone', async () => {
+    test('bytes that are not HTTP close only their own connection', async () => {
       await withFront({ request: (_, response) => response.send(200, {}, 'ok') }, async (front) => {
         const socket = await raw(front.port);
         socket.resume();
@@ -200,7 +200,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('a port in use is an error that says what to do', async () => {
+    test('a port in use fails with ERAFT_PORT_IN_USE, a cause and a next step', async () => {
       await withFront({}, async (front) => {
         for (const other of FRONTS) {
           const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
@@ -214,7 +214,7 @@ for (const kind of FRONTS) {
       });
     });
 
-    test('an address of another machine is refused', async () => {
+    test('listening on an address of another machine fails with ERAFT_IO', async () => {
       const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
       const options = { ...FRONT_OPTIONS, host: '192.0.2.1' };
       await assert.rejects(openFront(kind, options, handlers, SILENT), { code: 'ERAFT_IO' });

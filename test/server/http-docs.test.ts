@@ -1,4 +1,4 @@
-// docs/http.md says which status has which code: it says what the code does.
+// Checks that the status codes and limits in docs/http.md match the code.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -8,11 +8,11 @@ import { SERVER_LIMITS } from '../../ts/server/limits.js';
 
 const text = readFileSync('docs/http.md', 'utf8');
 
-test('every error has the status that the table of docs/http.md gives it', () => {
+test('every error code maps to the HTTP status that docs/http.md lists for it', () => {
   const documented = new Map<string, number>();
   for (const [, status, codes] of text.matchAll(/^\| (\d{3}) \| (.*) \|$/gm)) {
     for (const [, code] of (codes ?? '').matchAll(/`(ERAFT_[A-Z_]+)`/g)) {
-      assert.ok(code !== undefined && !documented.has(code), `${code} stands there once`);
+      assert.ok(code !== undefined && !documented.has(code), `${code} is listed more than once`);
       documented.set(code, Number(status));
     }
   }
@@ -21,7 +21,7 @@ test('every error has the status that the table of docs/http.md gives it', () =>
   }
 });
 
-test('an error body has code, outcome and retryable; with an Idempotency-Key, what is unknown may be repeated', () => {
+test('an error body has code, outcome and retryable; an unknown outcome is retryable only with an Idempotency-Key', () => {
   const body = (repeatable: boolean): Record<string, unknown> => {
     const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'lost', { leader: { id: 2, address: 'a:1' } });
     return JSON.parse(String(answerOf(error, repeatable).body));
@@ -34,7 +34,7 @@ test('an error body has code, outcome and retryable; with an Idempotency-Key, wh
   assert.deepEqual([stranger.code, stranger.outcome], ['ERAFT_FAILED', 'unknown']);
 });
 
-test('docs/http.md has the limits of the server', () => {
+test("docs/http.md states the server's default limits", () => {
   const digits = (value: number): string => value.toLocaleString('en-US');
   assert.ok(text.includes(`${digits(SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
   assert.ok(text.includes(`${digits(SERVER_LIMITS.connectionsMax)} WebSocket connections`));

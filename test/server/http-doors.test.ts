@@ -1,4 +1,4 @@
-// Odd, slow and many HTTP requests, over a real replica, on both fronts.
+// Tests malformed, slow and excess HTTP requests against a real node, on both HTTP backends.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
@@ -18,21 +18,21 @@ interface Failure {
 const PROBES = ['/health', '/ready', '/metrics', '/v1/status'];
 
 for (const kind of FRONTS) {
-  describe(`HTTP at the doors of ${kind}`, { timeout: TEST_MS }, () => {
-    test('methods that do not exist are refused, whatever they are called', () =>
+  describe(`HTTP edge cases on ${kind}`, { timeout: TEST_MS }, () => {
+    test('an unknown method is rejected, even if it is named like an Object property', () =>
       withServed(kind, async ({ server: { port } }) => {
         for (const method of ['constructor', '__proto__', 'toString']) {
           const socket = await raw(port);
           socket.write(`${method} /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n`);
           const [answer] = await once(socket, 'data');
-          // Node refuses what is no method of HTTP before anybody is asked.
+          // The HTTP parser of Node.js rejects unknown methods with 400 before the handler runs.
           assert.match(String(answer), kind === 'uws' ? /^HTTP\/1.1 405 / : /^HTTP\/1.1 40[05] /);
           socket.destroy();
         }
         assert.equal((await http(port, '/constructor')).status, 404);
       }));
 
-    test('numbers that are none of ours are refused', () =>
+    test('an invalid revision or increment gets 400', () =>
       withServed(kind, async ({ server: { port } }) => {
         for (const revision of [-1, 1.5, 2 ** 53, '1', null]) {
           const body = JSON.stringify({ when: [{ key: 'a', revision }], ops: [{ put: 'a', value: '' }] });
@@ -45,7 +45,7 @@ for (const kind of FRONTS) {
         assert.equal((await increment(' '.repeat(2_000))).status, 400);
       }));
 
-    test('a key with dots is itself, in a parameter', () =>
+    test('a key with dot segments is not normalized when it is passed as a query parameter', () =>
       withServed(kind, async ({ server: { port } }) => {
         const url = `http://127.0.0.1:${port}/v1/kv`;
         const dotted = `${url}?key=${encodeURIComponent('a/../b')}`;
@@ -59,7 +59,7 @@ for (const kind of FRONTS) {
         assert.equal((await fetch(url)).status, 400);
       }));
 
-    test('HEAD says what GET would, without reading it out', () =>
+    test('HEAD returns the status and length of GET, without a body', () =>
       withServed(kind, async ({ server: { port } }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: 'x'.repeat(100_000) });
         const head = await http(port, '/v1/kv/a', { method: 'HEAD' });
@@ -71,7 +71,7 @@ for (const kind of FRONTS) {
         assert.equal((await http(port, '/v1/kv/none', { method: 'HEAD' })).status, 404);
       }));
 
-    test('who sends slowly holds up nobody; what tells how the replica is always answers', () =>
+    test('slow uploads take no request slot, and monitoring endpoints respond when all slots are taken', () =>
       withServed(
         kind,
         async ({ server: { port } }) => {
@@ -81,14 +81,14 @@ for (const kind of FRONTS) {
           assert.equal((await http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })).status, 200);
           const waiting = http(port, `/v1/kv/a?consistency=stale&minRevision=${2 ** 50}&timeout=60000`);
           waiting.catch(() => undefined);
-          while ((await http(port, '/v1/kv/a')).status !== 429); // it has the only place now
+          while ((await http(port, '/v1/kv/a')).status !== 429); // Wait until `waiting` occupies the only request slot.
           for (const path of PROBES) assert.equal((await http(port, path)).status, 200, path);
           for (const socket of slow) socket.destroy();
         },
         { httpRequestsMax: 1, drainMs: 50 },
       ));
 
-    test('downloads have places of their own, and give them back when the reader has gone', () =>
+    test('downloads have a separate limit, and a download frees its slot when the client disconnects', () =>
       withServed(
         kind,
         async ({ server: { port } }) => {
@@ -109,7 +109,7 @@ for (const kind of FRONTS) {
         { httpDownloadsMax: 1 },
       ));
 
-    test('a snapshot that cannot be read to its end breaks its connection off, and nothing else', () =>
+    test('a read error during a snapshot download aborts only that connection', () =>
       withServed(kind, async ({ server: { port }, replica }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
         const { snapshots } = replica.service;
@@ -117,7 +117,7 @@ for (const kind of FRONTS) {
         snapshots.backup = async function* (group) {
           for await (const bytes of backup(group)) {
             yield bytes;
-            throw new Error('the disk has lost the rest');
+            throw new Error('injected read error');
           }
         };
         await assert.rejects(http(port, '/v1/snapshot'));

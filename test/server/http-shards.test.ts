@@ -1,4 +1,4 @@
-// /v1/cluster/shards over a real replica, on both fronts.
+// Tests /v1/cluster/shards against a real node, on both HTTP backends.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -19,7 +19,7 @@ interface Told {
 
 for (const kind of FRONTS) {
   describe(`shards over HTTP on ${kind}`, { timeout: TEST_MS }, () => {
-    test('are listed, split, moved and released', () =>
+    test('split, move, lead and release are reflected in the shard list', () =>
       withServed(kind, async ({ server: { port } }) => {
         const get = async (query = '') => (await httpJson<Told>(port, `/v1/cluster/shards${query}`)).json;
         const post = async (query: string) => {
@@ -38,7 +38,7 @@ for (const kind of FRONTS) {
           [binary, null],
         ];
         assert.deepEqual(bounds(split), three);
-        assert.deepEqual(bounds(await post('op=split&key=a%2Fb')), three, 'again: nothing changes');
+        assert.deepEqual(bounds(await post('op=split&key=a%2Fb')), three, 'repeating a split must change nothing');
         const id = split.shards[1]?.id;
         const moved = await post(`op=move&id=${id}&nodes=1`);
         const { nodes, pinned } = moved.shards[1] ?? {};
@@ -48,7 +48,7 @@ for (const kind of FRONTS) {
         assert.equal((await get('?at=1')).number, 1);
       }));
 
-    test('requests for a shard without a leader leave half of the places to others', (t) =>
+    test('requests for a leaderless shard may use only half of the request slots', (t) =>
       withServed(
         kind,
         async ({ server: { port }, replica }) => {
@@ -62,7 +62,7 @@ for (const kind of FRONTS) {
         { httpRequestsMax: 1, httpDownloadsMax: 1 },
       ));
 
-    test('a backup waits for a shard that is away no longer than its timeout', (t) =>
+    test('a backup fails with 503 when a shard is still unavailable at its timeout', (t) =>
       withServed(kind, async ({ server: { port }, replica }) => {
         t.mock.method(replica.service, 'backup', async function* (goOn: () => boolean) {
           while (goOn()) await new Promise(setImmediate);
@@ -71,7 +71,7 @@ for (const kind of FRONTS) {
         assert.equal((await httpJson(port, '/v1/snapshot?timeout=500')).status, 503);
       }));
 
-    test('what cannot be is refused, and says why', () =>
+    test('an invalid request gets 400 with an explanation', () =>
       withServed(kind, async ({ server: { port } }) => {
         const wrong: readonly (readonly [string, string])[] = [
           ['GET', 'at=7'],

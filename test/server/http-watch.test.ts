@@ -1,4 +1,5 @@
-// /v1/watch and keys that expire, over a real replica, on both fronts, with a client of server-sent events that others wrote.
+// Tests /v1/watch and key expiry against a real node, on both HTTP backends, with a third-party client for server-sent
+// events.
 import assert from 'node:assert/strict';
 import { on } from 'node:events';
 import { describe, test } from 'node:test';
@@ -8,7 +9,7 @@ import { TEST_MS, withFolder } from '../support/directories.js';
 import { FRONTS, http, httpJson } from '../support/http.js';
 import { serve, stop, withServed } from '../support/served-replica.js';
 
-/** Nothing waits for this. */
+/** A drain timeout longer than the test timeout, so the test fails if shutdown waits for a watch. */
 const PATIENT = { drainMs: 10 * TEST_MS };
 
 function listen(port: number, query: string) {
@@ -29,7 +30,7 @@ function listen(port: number, query: string) {
 
 for (const kind of FRONTS) {
   describe(`watches on ${kind}`, { timeout: TEST_MS }, () => {
-    test('go on by Last-Event-ID after a restart, and hold up no server that closes', () =>
+    test('a watch does not delay shutdown, and resumes from Last-Event-ID after a restart', () =>
       withFolder(async (dir) => {
         let served = await serve(kind, dir, PATIENT);
         try {
@@ -50,7 +51,7 @@ for (const kind of FRONTS) {
         }
       }));
 
-    test('see keys expire, in whichever way they were given a time', () =>
+    test('a watch reports the expiry of a key, for every way of setting a TTL', () =>
       withServed(kind, async ({ server: { port } }) => {
         using events = listen(port, 'key=k&initial');
         await events.next(1);
@@ -71,17 +72,17 @@ for (const kind of FRONTS) {
         assert.equal((await post('/v1/kv/k?op=append&ttlMs=1')).status, 400);
       }));
 
-    test('refuse what is no cursor, and one of another cluster', () =>
+    test('a malformed cursor or a cursor from another cluster is rejected', () =>
       withServed(kind, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
         const withCursor = async (query: string, rest: string) =>
           (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${rest}` })).status;
-        assert.equal(await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'), 400, 'it reaches out of its range');
+        assert.equal(await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'), 400, 'the cursor extends beyond the watched range');
         assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));
 
-    test('of one client may be more than its other requests', () =>
+    test('a client with more watches than its limit of requests in flight receives every event', () =>
       withServed(kind, async ({ server }) => {
         await using client = await Client.connect(server.address, { timeoutMs: TEST_MS });
         const kv = client.as('utf8', 'utf8');

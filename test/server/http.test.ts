@@ -1,4 +1,4 @@
-// The HTTP interface over a real replica, on both fronts: docs/http.md, line by line.
+// Tests the HTTP API of docs/http.md against a real node, on both HTTP backends.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
@@ -22,7 +22,7 @@ interface Failure {
 
 const utf8 = (text: string): Buffer => Buffer.from(text);
 
-/** V8's message for invalid JSON, which differs between versions of Node. */
+/** Returns V8's error message for invalid JSON, which differs between Node.js versions. */
 function jsonSyntaxError(text: string): string {
   try {
     JSON.parse(text);
@@ -34,7 +34,7 @@ function jsonSyntaxError(text: string): string {
 
 for (const kind of FRONTS) {
   describe(`HTTP on ${kind}`, { timeout: TEST_MS }, () => {
-    test('puts, gets and deletes raw bytes; the revision is the ETag', () =>
+    test('PUT, GET and DELETE handle binary keys and values, and the ETag is the revision', () =>
       withServed(kind, async ({ server: { port } }) => {
         const value = Buffer.from([0, 1, 255, 10, 13, 0]);
         const put = await httpJson<{ revision: number }>(port, '/v1/kv/a%2Fb%00%ff', { method: 'PUT', body: value });
@@ -55,7 +55,7 @@ for (const kind of FRONTS) {
         assert.deepEqual([missing.status, missing.json.code, missing.json.outcome], [404, 'KEY_NOT_FOUND', null]);
       }));
 
-    test('an empty value is a value', () =>
+    test('a key with an empty value is returned with 200 and an empty body', () =>
       withServed(kind, async ({ server: { port } }) => {
         await http(port, '/v1/kv/empty', { method: 'PUT' });
         const got = await http(port, '/v1/kv/empty');
@@ -84,7 +84,7 @@ for (const kind of FRONTS) {
           assert.equal((await put({ 'If-Match': bad }, 'x')).status, 400);
       }));
 
-    test('appends and increments', () =>
+    test('append returns the new length, and increment returns the new value or rejects a non-integer', () =>
       withServed(kind, async ({ server: { port } }) => {
         const post = (path: string, body = '') =>
           httpJson<Record<string, unknown>>(port, path, { method: 'POST', body });
@@ -100,7 +100,7 @@ for (const kind of FRONTS) {
         assert.equal((await post('/v1/kv/n?op=double')).status, 400);
       }));
 
-    test('transacts atomically, in JSON, with base64 for bytes', () =>
+    test('a JSON transaction applies only if all conditions hold, and a malformed one gets 400', () =>
       withServed(kind, async ({ server: { port } }) => {
         const transact = (body: unknown) =>
           httpJson<Failure & { ok: boolean; revision: number }>(port, '/v1/transact', {
@@ -155,7 +155,7 @@ for (const kind of FRONTS) {
         }
       }));
 
-    test('scans a range as NDJSON, at the speed of the reader', () =>
+    test('a scan streams its range as NDJSON, and invalid parameters get 400', () =>
       withServed(kind, async ({ server: { port } }) => {
         const value = 'v'.repeat(64 * KiB);
         for (let batch = 0; batch < 4; batch += 1) {
@@ -199,7 +199,7 @@ for (const kind of FRONTS) {
         }
       }));
 
-    test('says what is wrong with keys, values, paths, methods and parameters', () =>
+    test('an invalid key, value, path, method or parameter gets the matching status and error code', () =>
       withServed(kind, async ({ server: { port } }) => {
         const cases: readonly (readonly [string, string, string | Buffer, number, string])[] = [
           ['PUT', '/v1/kv/', 'x', 400, 'ERAFT_KEY_EMPTY'],
@@ -227,7 +227,7 @@ for (const kind of FRONTS) {
         assert.equal((await http(port, largest)).body.length, LIMITS.valueBytesMax);
       }));
 
-    test('status, health, readiness and metrics', () =>
+    test('the status, health, readiness and metrics endpoints report a healthy leader', () =>
       withServed(kind, async ({ server: { port }, replica }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: utf8('1') });
         const status = await httpJson<{ clusterId: string; leader: number; replicas: { role: string }[] }>(
@@ -257,7 +257,7 @@ for (const kind of FRONTS) {
         assert.match(metrics, /^eraft_commit_duration_seconds_count\{replica="1"\} [1-9]/m);
       }));
 
-    test('without a leader: writes and reads say so in time, and so do stale ones where there are no data yet', () =>
+    test('without a leader, writes and reads fail at their timeout, as do stale reads on a node without data', () =>
       withFolder(async (dir) => {
         const server = await Server.listen({ server: kind });
         const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:9' };
@@ -278,7 +278,7 @@ for (const kind of FRONTS) {
         await replica.close();
       }));
 
-    test('more requests than the limit get 429', () =>
+    test('concurrent requests over the limit get 429', () =>
       withServed(
         kind,
         async ({ server: { port } }) => {
@@ -292,7 +292,7 @@ for (const kind of FRONTS) {
         { httpRequestsMax: 2 },
       ));
 
-    test('closing answers the requests that are on their way', () =>
+    test('shutdown responds to requests in flight, and then refuses connections', () =>
       withServed(kind, async ({ server }) => {
         const { port } = server;
         const put = http(port, '/v1/kv/a', { method: 'PUT', body: 'x' });

@@ -1,4 +1,4 @@
-// Idempotency keys in a store of several shards: a session has a place in one of them.
+// Tests idempotency keys in a store with several shards. Each session belongs to one shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -18,18 +18,18 @@ async function increment(writer: IdempotentWriter, name: string, key = 'k'): Pro
   return await writer.write(place, { operations: [{ increment: key, by: 1 }], when: [] }, 1_000);
 }
 
-test('a session is opened in the shard of the key that it is for', async () => {
+test('a session that is opened for a key belongs to the shard of that key', async () => {
   const { cluster, writer } = opened();
   cluster.split('m');
   for (const key of ['a', 'z']) {
     const session = await writer.register(Buffer.from(key), 1_000);
     assert.equal(session.split('.')[0], String(cluster.groupOf(key)));
     const first = await increment(writer, `${session}-1`, key);
-    assert.deepEqual(await increment(writer, `${session}-1`, key), first, 'a repetition is answered alike');
+    assert.deepEqual(await increment(writer, `${session}-1`, key), first, 'a retry must return the same result');
   }
   cluster.split('n');
   const later = await writer.register(Buffer.from('z'), 1_000);
-  assert.equal(later.split('.')[0], String(cluster.groupOf('z')), 'the map is asked for each time');
+  assert.equal(later.split('.')[0], String(cluster.groupOf('z')), 'each registration must use a fresh shard map');
 });
 
 test('a session without a key works before and after the first split', async () => {
@@ -42,7 +42,7 @@ test('a session without a key works before and after the first split', async () 
   await increment(writer, `${after}-1`);
 });
 
-test('a session of a group that is nowhere, as after a restore, has expired', async () => {
+test('a session whose group no longer exists, as after a restore, is reported as expired', async () => {
   const cluster = new FakeCluster();
   const writer = new IdempotentWriter({
     handle: (frame, from) => {
@@ -55,7 +55,7 @@ test('a session of a group that is nowhere, as after a restore, has expired', as
   await assert.rejects(increment(writer, `77.5-${'1'.repeat(16)}-1`), { code: 'ERAFT_SESSION_EXPIRED' });
 });
 
-test('groups in a key are numbers that a group can have', () => {
+test('the group id in an idempotency key defaults to 1, and an invalid one is rejected', () => {
   const rest = `5-${'1'.repeat(16)}-1`;
   assert.equal(parseIdempotencyKey(`7.${rest}`)?.group, 7);
   assert.equal(parseIdempotencyKey(rest)?.group, 1);

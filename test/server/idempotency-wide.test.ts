@@ -1,4 +1,4 @@
-// A session stays where it was opened, and its writes go wherever their keys are.
+// A session stays in the shard where it was opened, but it can write to the keys of any shard.
 import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
 
-test('an Idempotency-Key from before the first split goes on working, for any shard', async (t) => {
+test('a session from before the first split still deduplicates writes to any shard', async (t) => {
   const dir = await mkdtemp(join(tmpdir(), 'eraft-wide-'));
   t.after(() => rm(dir, { recursive: true }));
   await using store = await Store.open({ dir });

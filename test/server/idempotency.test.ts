@@ -1,4 +1,5 @@
-// One Idempotency-Key, one execution: copies at once, after a restart, and at another replica.
+// Tests that a request with an Idempotency-Key is executed once, even if it is repeated concurrently, after a restart
+// or at another node.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
@@ -39,7 +40,7 @@ function increment(port: number, key: string): Promise<Answer> {
 
 for (const kind of FRONTS) {
   describe(`Idempotency-Key on ${kind}`, { timeout: TEST_MS }, () => {
-    test('copies are executed once, and all answered alike', () =>
+    test('concurrent duplicates are executed once and get the same response', () =>
       withServed(kind, async ({ server: { port } }) => {
         const s = await session(port);
         const copies = await Promise.all(Array.from({ length: 10 }, () => increment(port, `${s}-1`)));
@@ -50,7 +51,7 @@ for (const kind of FRONTS) {
         assert.equal((await http(port, '/v1/kv/n')).body.toString(), '10');
       }));
 
-    test('every kind of write can be repeated, refused ones too', () =>
+    test('a retry returns the original result for every kind of write, including failed writes', () =>
       withServed(kind, async ({ server: { port } }) => {
         const s = await session(port);
         const made: Answer[] = [];
@@ -84,7 +85,7 @@ for (const kind of FRONTS) {
         assert.equal((await http(port, '/v1/kv/k')).body.toString(), 'vw');
       }));
 
-    test('a gap, a stranger, a made-up key and an old one are refused, and nothing is written', () =>
+    test('a sequence gap, an unknown session, a malformed key and an outdated key are rejected without a write', () =>
       withServed(kind, async ({ server: { port } }) => {
         const s = await session(port);
         const gap = await increment(port, `${s}-2`);
@@ -111,10 +112,10 @@ for (const kind of FRONTS) {
         assert.equal((await increment(port, `${s}-40`)).json.value, 200);
       }));
 
-    test('who guesses the id of a session gets no place in it', () =>
+    test("a guessed session id does not give access to another client's session", () =>
       withServed(kind, async ({ server: { port, address } }) => {
         const client = (await Client.connect(address)).as('utf8', 'utf8');
-        await client.put('k', 'first'); // the session of the client is one of these revisions now
+        await client.put('k', 'first'); // The client's session id is now one of the ids that are guessed below.
         for (let id = 1; id <= 4; id++) {
           const guessed = await write(port, `${id}-${'1'.repeat(16)}-2`, 'PUT', '/v1/kv/k', 'theirs');
           assert.ok(
@@ -128,7 +129,7 @@ for (const kind of FRONTS) {
         await client.close();
       }));
 
-    test('a repetition after a restart is still known', () =>
+    test('a retry after a restart returns the original result', () =>
       withFolder(async (dir) => {
         let served = await serve(kind, dir);
         try {
@@ -146,7 +147,7 @@ for (const kind of FRONTS) {
   });
 }
 
-test('a repetition at another replica is known there, the leader gone or not', () =>
+test('a retry at another node returns the original result, also after the leader stops', () =>
   withFolder(async (dir) => {
     const peers = Object.fromEntries(
       await Promise.all([1, 2, 3].map(async (id) => [id, `127.0.0.1:${await freePort()}`])),

@@ -1,12 +1,12 @@
-// Which faults may be placed where, so that the cluster can always recover: whatever it does not recover from is then a defect.
+// Limits the destructive faults, so that the cluster can always recover. A failure to recover is therefore a bug.
 //
-// A replica's disk is sound, or it is lost: for ever (emptied, exchanged), or until the others have given everything back (bit
-// rot, an older copy). What was acknowledged is on a majority of disks, so it survives as long as the lost ones are a minority.
-// Anything else (crashes of all, broken networks, slow or failing disks) passes: processes are started again, and what their
-// disks had confirmed is there.
+// A node's disk is either intact or lost. A loss is permanent (the disk was wiped), or lasts until log repair completes
+// (bit rot, or a rollback to an older copy). An acknowledged write is on a quorum of disks, so it survives as long as
+// only a minority is lost. All other faults (crashes of all nodes, partitions, slow or failing disks) are transient:
+// processes restart and find the data that their disks had reported durable.
 //
-// A shard lives on some of the nodes only. If an emptied disk takes its majority away, it is lost for good, and its keys with it.
-// Nothing else excuses that a key is not served.
+// A shard has replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost
+// permanently. This is the only accepted reason for a key to stay unavailable.
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Configuration } from '../../ts/raft/index.js';
@@ -14,11 +14,14 @@ import type { Cluster } from './cluster.js';
 import type { Replica } from './replica.js';
 import type { GroupWorld } from './world.js';
 
-/** A shard without a majority for ever. */
+/** A shard that has permanently lost its quorum. */
 interface Dead {
-  /** Where it lived. */
+  /** The nodes that had its voters. */
   readonly nodes: readonly number[];
-  /** The groups that there were then: what is split off later lives on the same nodes, and dies with it. */
+  /**
+   * The groups that existed at the time of the loss. A child that appears later is on the same nodes, so it is lost
+   * too.
+   */
   readonly known: readonly number[];
 }
 
@@ -30,8 +33,8 @@ export class Atlas {
   readonly #dead = new Map<number, Dead>();
 
   /**
-   * @param isChanging - may somebody become a member now, or cease to be one?
-   * @param groups - that there are
+   * @param isChanging - Returns whether a membership change may be in progress.
+   * @param groups - Returns all groups of the cluster.
    */
   constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupWorld[]) {
     this.#cluster = cluster;
@@ -39,7 +42,7 @@ export class Atlas {
     this.#groups = groups;
   }
 
-  /** Who belongs to the cluster, if all who do are of one mind. */
+  /** The meta group's configuration, or null if it may be changing or its members disagree about it. */
   get agreed(): Configuration | null {
     if (this.#isChanging()) return null;
     const known = this.#cluster.replicas.filter(({ conf }) => conf !== null);
@@ -49,17 +52,17 @@ export class Atlas {
     return known.every((replica) => !conf.includes(replica.id) || isSame(replica.conf, conf)) ? conf : null;
   }
 
-  /** Replicas that belong to the cluster as `conf` says. */
+  /** Returns the nodes that are members of `conf`. */
   membersOf(conf: Configuration): Replica[] {
     return this.#cluster.replicas.filter(({ id }) => conf.includes(id));
   }
 
-  /** May this replica's disk be taken away, so that every shard outlives it? */
+  /** Returns whether every group would survive the loss of this node's disk. */
   mayLose(replica: Replica): boolean {
     return this.#isSpare(replica) && this.#shards.every((shard) => this.#outlives(shard, replica.id) === true);
   }
 
-  /** May it be emptied, even if shards are lost with it? One is left in any case. */
+  /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
   mayEmpty(replica: Replica): boolean {
     if (!this.#isSpare(replica)) return false;
     const outlive = this.#shards.map((shard) => this.#outlives(shard, replica.id));
@@ -72,22 +75,25 @@ export class Atlas {
     const members = this.membersOf(conf);
     const sound = members.filter((member) => !this.isLost(member));
     const lost = conf.electors.length + conf.learners.length - sound.length;
-    // Before all are members, a replica may depend on the word of any other.
+    // Until all nodes are initialized, a node's identity check may depend on any one of its peers.
     return lost < lostMax(conf.electors.length) && members.every((member) => member.hasBeenMember);
   }
 
-  /** Those that have keys of clients, and were not lost. */
+  /** The groups that store client keys and are not lost. */
   get #shards(): readonly GroupWorld[] {
     return this.#groups().filter(({ group }) => group !== DEFAULT_GROUP && !this.isDead(group));
   }
 
-  /** Does the shard keep a majority without this node? null: that cannot be told now. */
+  /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */
   #outlives(shard: GroupWorld, node: number): boolean | null {
     const conf = this.#homeOf(shard);
     return conf && conf.verdict((id) => nodeOf(id) !== node && !this.isGone(nodeOf(id))) === 'won';
   }
 
-  /** Where a shard lives; null: not all are of one mind about that, or somebody is away whose disk was not emptied. */
+  /**
+   * Returns the shard's configuration. Returns null if it is changing, if the replicas disagree about it, or if a voter
+   * whose disk still exists is down or has applied nothing.
+   */
   #homeOf({ group, holdings }: GroupWorld): Configuration | null {
     const running = holdings.filter(({ node: { host } }) => host?.groups.some(({ id }) => id === group));
     const rafts = running.flatMap(({ raft }) => raft ?? []);
@@ -99,7 +105,7 @@ export class Atlas {
     return isWhole && rafts.every((raft) => isSame(raft.conf, conf)) ? conf : null;
   }
 
-  /** Its disk is going to be emptied. Returns the shards that are lost with it. */
+  /** Records that the node's disk is about to be wiped. Returns the ids of the shards that are lost as a result. */
   empty(replica: Replica): readonly number[] {
     const dying = this.#shards.filter((shard) => this.#outlives(shard, replica.id) === false);
     const known = this.#groups().map(({ group }) => group);
@@ -109,19 +115,19 @@ export class Atlas {
     return dying.map(({ group }) => group);
   }
 
-  /** Was this shard lost for good? */
+  /** Returns whether the shard is permanently lost. */
   isDead(group: number): boolean {
     if (this.#dead.has(group)) return true;
     const parent = this.#groups().find((world) => world.group === group)?.origin?.parent ?? 0;
     return parent !== 0 && this.isDead(parent) && this.#dead.get(parent)?.known.includes(group) !== true;
   }
 
-  /** Does a shard that is lost name this node? Then it cannot be removed. */
+  /** Returns whether a lost shard has a voter on this node, which prevents the node's removal. */
   isKept(node: number): boolean {
     return [...this.#dead.values()].some(({ nodes }) => nodes.includes(node));
   }
 
-  /** Does any other shard live there, or may it? */
+  /** Returns whether a live shard has a replica on this node, or might have one because its leader is unknown. */
   isUsed(node: number): boolean {
     return this.#shards.some(({ holdings }) => {
       const leaders = holdings.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
@@ -132,7 +138,7 @@ export class Atlas {
     });
   }
 
-  /** Nobody has the disk of this node any more. */
+  /** Returns whether the node's disk was wiped, or the node was decommissioned. */
   isGone(node: number): boolean {
     return !this.#cluster.replicas.some(({ id, emptied }) => id === node && !emptied);
   }
@@ -141,7 +147,7 @@ export class Atlas {
     this.#lost.add(replica);
   }
 
-  /** It holds everything again that it had acknowledged. */
+  /** Records that the node again has all entries that it had acknowledged. */
   regain(replica: Replica): void {
     this.#lost.delete(replica);
   }
@@ -155,7 +161,10 @@ export class Atlas {
   }
 }
 
-/** A minority; and no more than the uids of replicas survive (ts/host/members/membership.ts): one, two when they are an odd number. */
+/**
+ * Returns how many disks may be lost at once. They must be a minority, and within what the directory id check tolerates
+ * (ts/host/members/membership.ts): two for an odd number of voters, otherwise one.
+ */
 function lostMax(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);
 }

@@ -1,6 +1,6 @@
 import { ANSWER_HEADER_BYTES } from '../../ts/storage/index.js';
 
-/** Answers of the storage that somebody watches for. */
+/** One-shot callbacks for the storage engine's asynchronous responses, keyed by request tag. */
 export class Awaited {
   readonly #byTag = new Map<number, (status: number) => void>();
 

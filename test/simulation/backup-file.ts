@@ -1,4 +1,4 @@
-// What a backup holds, read as docs/snapshot-format.md says.
+// An independent parser for backup files, written from docs/snapshot-format.md.
 import assert from 'node:assert/strict';
 
 export interface BackedUp {
@@ -13,16 +13,18 @@ const TEXT_AT = 128;
 const CHUNK_HEAD_BYTES = 32;
 const TRAILER_BYTES = 40;
 const DATA = 3;
-const KEY_AT = 1; // behind the kind
-const VALUE_AT = 9; // behind version and revision
+const KEY_AT = 1; // after the row kind
+const VALUE_AT = 9; // after the version and the revision
 
-/** The entries of a backup by their keys: of one snapshot behind the other, which have all keys, and each of them once. */
+/**
+ * Returns a backup's entries by key. A backup is a sequence of snapshots whose ranges cover all keys without overlap.
+ */
 export function entriesOf(file: Buffer): Map<string, BackedUp> {
   const entries = new Map<string, BackedUp>();
   let next = '';
   for (let at = 0; at === 0 || next !== ''; ) {
     const { start, end } = boundsAt(file, at);
-    assert.equal(start, next, `the snapshot at byte ${at}`);
+    assert.equal(start, next, `the snapshot at byte ${at} does not start where the previous key range ended`);
     at = takeSnapshot(file, at, entries);
     next = end;
     if (next === '') assert.equal(file.length, at);
@@ -30,7 +32,7 @@ export function entriesOf(file: Buffer): Map<string, BackedUp> {
   return entries;
 }
 
-/** Which keys the snapshot has that begins there. */
+/** Returns the key range of the snapshot that starts at `offset`. */
 function boundsAt(file: Buffer, at: number): { readonly start: string; readonly end: string } {
   const lengths = file.readUInt32LE(at + BOUNDS_AT);
   const startAt = at + TEXT_AT + file.readUInt32LE(at + CONF_LENGTH_AT);
@@ -41,7 +43,7 @@ function boundsAt(file: Buffer, at: number): { readonly start: string; readonly 
   };
 }
 
-/** Returns where it ends. */
+/** Adds the rows of the snapshot at `from` to `entries`. Returns the offset of the snapshot's end. */
 function takeSnapshot(file: Buffer, from: number, entries: Map<string, BackedUp>): number {
   assert.equal(file.toString('latin1', from, from + 8), 'ERAFTSNP');
   let at = from + file.readUInt32LE(from + HEADER_BYTES_AT);
@@ -71,7 +73,7 @@ function takeRows(rows: Buffer, entries: Map<string, BackedUp>): void {
   }
 }
 
-/** One LZ4 block: runs of literals, each followed by a copy of what came before. */
+/** Decompresses one LZ4 block: a series of literal runs, each followed by a match that copies earlier output. */
 function unpack(block: Buffer, length: number): Buffer {
   const out = Buffer.alloc(length);
   let [at, end] = [0, 0];
@@ -91,11 +93,11 @@ function unpack(block: Buffer, length: number): Buffer {
     const literals = more(token >> 4);
     end += block.copy(out, end, at, at + literals);
     at += literals;
-    if (at >= block.length) break; // the last run has no copy
+    if (at >= block.length) break; // the last run has no match
     const from = end - block.readUInt16LE(at);
     at += 2;
     const copied = 4 + more(token & 15);
-    for (let i = 0; i < copied; i++) out[end++] = out[from + i] ?? 0; // may overlap
+    for (let i = 0; i < copied; i++) out[end++] = out[from + i] ?? 0; // source and target may overlap
   }
   assert.equal(end, length);
   return out;

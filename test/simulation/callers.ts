@@ -1,5 +1,5 @@
-// The clients of a run: the client that ships, and others that speak HTTP, over simulated connections, with callers that each
-// do one thing at a time.
+// Runs the workload on simulated clients: instances of the real client, and HTTP clients. Each client has several
+// callers, and each caller makes one call at a time.
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import type { Chance } from '../../ts/simulation/chance.js';
@@ -20,11 +20,11 @@ export interface CallersOptions {
   readonly chance: Chance;
   readonly network: ClientNetwork;
   readonly workload: Workload;
-  /** Of the cluster that there is now. */
+  /** Returns the history of the current cluster. It changes when the cluster is recreated. */
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
   readonly ids: readonly number[];
-  /** Promises may have been settled: what waits for them has to run. */
+  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
   readonly onSettle: () => void;
   readonly onAnswered: (input: Input, isHttp: boolean) => void;
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
@@ -32,29 +32,33 @@ export interface CallersOptions {
 }
 
 const RETRY_MS = 50;
-/** Every call without an answer may have happened, at any time from then on: what a checker finds hardest. */
+/**
+ * Multiplies the think time after a failed call, because calls with unknown outcomes make a history expensive to check.
+ */
 const DOUBT_TIMES = 5;
-/** With so many of them in a run, callers without an answer only read until they get one. */
+/** After this many writes with unknown outcome, a caller whose last call failed only reads until a call succeeds. */
 const DOUBTS_MAX = 48;
 
-/** In which a client that has come to a replica without a leader finds another one. */
+/** The time that a client has to move from a node without a leader to one that can serve it. */
 const SEARCH_MS = 10_000;
 
-/** Numbers below this are clients'; those of a history are of callers. */
+/** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. */
 const CALLERS_EACH = 100;
 
-/** A process that asks the cluster. */
+/** A simulated client process. */
 interface Asker {
   readonly id: number;
   readonly clock: ProcessClock;
-  /** Can it ask now? */
+  /** Whether the client can send requests now. */
   readonly ready: boolean;
   connect(): void;
-  /** Does it learn where members are that came later? Others go to the places where the cluster began. */
+  /**
+   * Whether the client discovers nodes that joined later. If not, it uses only the addresses of the initial cluster.
+   */
   readonly findsMembers: boolean;
-  /** Can it ask this at all? */
+  /** Returns whether the client's protocol can express this request. */
   speaks(task: Task): boolean;
-  /** @throws EraftError (rejects) */
+  /** Sends the request. Rejects with an `EraftError` if it fails. */
   perform(task: Task): Promise<Output>;
   close(): Promise<void>;
 }
@@ -62,7 +66,7 @@ interface Asker {
 export class Callers {
   readonly #o: CallersOptions;
   readonly #clients: readonly Asker[];
-  /** Calls that were not answered yet. */
+  /** The number of calls in progress. */
   underWay = 0;
   answered = 0;
   refused = 0;
@@ -86,7 +90,7 @@ export class Callers {
     this.begin();
   }
 
-  /** They call, and know nothing yet of what there is. */
+  /** Starts the callers of all clients, each with fresh state. */
   begin(): void {
     this.stopped = false;
     for (const client of this.#clients) {
@@ -96,10 +100,10 @@ export class Callers {
   }
 
   /**
-   * Every client asks what there is; resolves, in virtual time, when all have heard.
+   * Reads all keys through every client.
    *
-   * @param isServed - false: this key is lost for good
-   * @throws Finding (rejects) when one waits in vain
+   * @param isServed - Returns false for a key that is permanently unavailable.
+   * @throws Violation (as a rejection) if a client cannot complete the read.
    */
   async readAll(isServed: (key: string) => boolean): Promise<void> {
     const { workload } = this.#o;
@@ -113,11 +117,12 @@ export class Callers {
       const until = this.#o.time.now() + SEARCH_MS;
       let heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
       while (!heard && client.findsMembers && this.#o.time.now() < until) {
-        await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve)); // a refusal may take no time
+        // a failure may take no virtual time
+        await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve));
         heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
       }
       if (!heard && client.findsMembers)
-        throw new Finding('Liveness', `client ${client.id} gets no answer in fair weather`);
+        throw new Finding('Liveness', `client ${client.id} cannot read although all faults are healed`);
     }
   }
 
@@ -125,7 +130,7 @@ export class Callers {
     await Promise.all(this.#clients.map((client) => client.close()));
   }
 
-  /** A caller calls, hears, thinks, and calls again; without an answer it thinks longer, as people do. */
+  /** Schedules a caller's next call after a random think time, which is longer if the previous call failed. */
   #turn(client: Asker, caller: number, memory: Memory, answered = true): void {
     const { options, workload, chance } = this.#o;
     client.clock.after(chance.exponential(options.thinkMs * (answered ? 1 : DOUBT_TIMES)), () => {
@@ -144,12 +149,14 @@ export class Callers {
     });
   }
 
-  /** @returns whether there was an answer. @throws what no call may reject with */
+  /**
+   * Makes one call and records it in the history. Returns whether it succeeded. Rethrows any error but `EraftError`.
+   */
   async call(client: Asker, caller: number, task: Task, memory: Memory = { revision: 0 }): Promise<boolean> {
     const { time, trace } = this.#o;
     const history = this.#o.history();
     const op = history.call(caller, task.input, time.now());
-    if (trace.write !== null) trace.line(`client ${caller} calls ${op}: ${JSON.stringify(task.input)}`);
+    if (trace.write !== null) trace.line(`client ${caller} invokes operation ${op}: ${JSON.stringify(task.input)}`);
     this.underWay++;
     try {
       const output = await client.perform(task);
@@ -157,13 +164,13 @@ export class Callers {
       memory.revision = Math.max(memory.revision, revisionIn(output));
       this.answered++;
       this.#o.onAnswered(task.input, client instanceof SimulatedHttpClient);
-      if (trace.write !== null) trace.line(`client ${caller} hears ${op}: ${JSON.stringify(output)}`);
+      if (trace.write !== null) trace.line(`client ${caller} completes operation ${op}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.refused++;
       if (recordFailure(history, op, task, error, time.now())) this.#doubts++;
-      if (trace.write !== null) trace.line(`client ${caller} hears ${op}: ${error.code} ${error.message}`);
+      if (trace.write !== null) trace.line(`client ${caller} fails operation ${op}: ${error.code} ${error.message}`);
       return false;
     } finally {
       this.underWay--;
@@ -177,7 +184,7 @@ class SimulatedClient implements Asker {
   readonly id: number;
   readonly clock: ProcessClock;
   #store: Store | null = null;
-  /** What was asked of the cluster that it has connected to. */
+  /** The history of the cluster to which the client connected. It identifies that cluster. */
   #met: HistoryRecorder | null = null;
   readonly #o: CallersOptions;
   #client: Client | null = null;
@@ -203,12 +210,12 @@ class SimulatedClient implements Asker {
     try {
       const output = await task.call(store);
       if (this.#o.history() !== this.#met)
-        throw new Finding('OneCluster', `client ${this.id} is answered by a cluster that took the place of its own`);
+        throw new Finding('OneCluster', `client ${this.id} got a response from a recreated cluster without reconnecting`);
       return output;
     } catch (error) {
       if (isOver(error) && this.#store === store) {
         this.#store = null;
-        this.connect(); // as docs/api.md says
+        this.connect(); // as docs/api.md recommends
       }
       throw error;
     }
@@ -274,7 +281,7 @@ class SimulatedHttpClient implements Asker {
   async close(): Promise<void> {}
 }
 
-/** The cluster of this client is gone. */
+/** Returns whether the error means that the client's cluster was replaced by another one. */
 function isOver(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_WRONG_CLUSTER';
 }

@@ -1,4 +1,5 @@
-// Connections between clients and replicas: WebSockets in order and in whole messages, and HTTP, one request on each.
+// The simulated network between clients and nodes. A WebSocket delivers whole messages in order. An HTTP connection
+// carries one request.
 import type { Dial, MessageSocket } from '../../ts/client/network/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { type BatchHead, decodeBatchHead } from '../../ts/proto/command-batch.js';
@@ -19,25 +20,25 @@ import { Wire, type WireOptions } from './wire.js';
 export interface ClientNetworkOptions {
   readonly time: VirtualTime;
   readonly trace: Trace;
-  /** Those that there are now. */
+  /** Returns the current nodes. */
   readonly replicas: () => readonly Replica[];
-  /** Sees what leaves clients, and what leaves replicas. */
+  /** Observes every frame that a client or a node sends. */
   readonly watch: Pick<Watch, 'asked' | 'answered'>;
-  /** One way; ms. */
+  /** Draws a one-way latency. */
   readonly latencyMs: () => number;
-  /** Of the servers behind which replicas stand. */
+  /** The limits of the nodes' servers. */
   readonly limits: ServerLimits;
   readonly random: () => number;
-  /** Promises may have been settled: what waits for them has to run. */
+  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
   readonly onSettle: () => void;
 }
 
 export class ClientNetwork {
   readonly options: ClientNetworkOptions;
-  /** Who was met there last. */
+  /** The node that most recently had each address. */
   readonly #byAddress = new Map<string, Replica>();
-  readonly #cut = new Map<number, ReadonlySet<number>>(); // replica to clients
-  /** The last batch that a client has sent in a session: its name is no secret, but for the secret. */
+  readonly #cut = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
+  /** The header of the last batch that any client sent in a session. Used by the fault that guesses session ids. */
   lastBatch: BatchHead | null = null;
   readonly #wires = new Set<Wire>();
   readonly #doors = new WeakMap<ProcessClock, Doors>();
@@ -52,7 +53,7 @@ export class ClientNetwork {
     this.options = options;
   }
 
-  /** How client number `client` dials, with `clock` for its event loop. */
+  /** Returns the dial function for a client, whose event loop runs on `clock`. */
   dialOf(client: number, clock: ProcessClock): Dial {
     return ({ address }, events) => {
       const wire = new Connection(this, this.#wireOptions(client, clock, address), events);
@@ -61,7 +62,10 @@ export class ClientNetwork {
     };
   }
 
-  /** Sends one HTTP request. `done` is called once, in the client's process; null: the connection broke. Returns how to leave. */
+  /**
+   * Sends one HTTP request, and returns a function that aborts it. `done` is called once in the client's process, with
+   * null if the connection broke.
+   */
   request(
     client: { readonly id: number; readonly clock: ProcessClock },
     address: string,
@@ -76,15 +80,15 @@ export class ClientNetwork {
   #wireOptions(client: number, clock: ProcessClock, address: string): WireOptions {
     const { time, latencyMs, replicas } = this.options;
     const replica = replicas().find(({ place }) => clientAddressOf(place) === address) ?? this.#byAddress.get(address);
-    if (replica === undefined) throw new Error(`nobody was ever at ${address}`);
+    if (replica === undefined) throw new Error(`no node has ever listened at ${address}`);
     this.#byAddress.set(address, replica);
     const isCut = (one: number, other: number): boolean => this.isCut(one, other);
     return { time, latencyMs, isCut, client, clock, replica };
   }
 
-  /** Those of the process that this replica is now. */
+  /** Returns the listeners of the node's current process, and creates them on first use. */
   doorsOf({ node, clock }: Replica): Doors {
-    if (node === null || clock === null) throw new Error('nobody opens');
+    if (node === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
     let doors = this.#doors.get(clock);
     if (doors === undefined) {
       const { limits, random, watch, onSettle } = this.options;
@@ -94,23 +98,23 @@ export class ClientNetwork {
     return doors;
   }
 
-  /** Whoever was connected to the process before hears that nobody knows the connection any more. */
+  /** Resets the connections to earlier processes on the node's machine. */
   started(replica: Replica): void {
     this.#byAddress.set(clientAddressOf(replica.place), replica);
     for (const wire of [...this.#wires]) if (wire.replica.place === replica.place) wire.noticeRestart(replica);
   }
 
-  /** The process of this replica is about to end, and has answered whom it could. */
+  /** Closes the listeners of a node that is shutting down gracefully, after it has sent its last responses. */
   stopping({ clock }: Replica): void {
     if (clock !== null) this.#doors.get(clock)?.close();
   }
 
-  /** These clients and this replica do not hear each other any more, until `mend`. */
+  /** Partitions the clients from the node until `heal` is called. */
   cut(replica: number, clients: readonly number[]): void {
     this.#cut.set(replica, new Set(clients));
   }
 
-  /** What met a cut is lost, and so are connections that it was sent on. */
+  /** Ends the node's partition, and breaks the connections that lost data during it. */
   mend(replica: number): void {
     this.#cut.delete(replica);
     for (const wire of this.#wires) if (wire.replica.id === replica) wire.noticeLoss();
@@ -124,7 +128,7 @@ export class ClientNetwork {
     return this.#cut.get(replica)?.has(client) === true;
   }
 
-  /** Breaks the connections of a client. */
+  /** Breaks all connections of a client. */
   reset(client: number): void {
     for (const wire of [...this.#wires]) if (wire.client === client) wire.break('reset by peer');
   }
@@ -134,7 +138,7 @@ export class ClientNetwork {
   }
 }
 
-/** Both ends of a WebSocket. */
+/** Both ends of a simulated WebSocket. The class itself is the client's socket. */
 class Connection extends Wire implements MessageSocket {
   readonly #network: ClientNetwork;
   readonly #events: WebSocketEvents;
@@ -159,10 +163,10 @@ class Connection extends Wire implements MessageSocket {
     this.back(() => this.#events.open());
   }
 
-  // ---- the client's end
+  // ---- Client side
 
   send(payload: Uint8Array): void {
-    const frame = copyOf(payload, 0, payload.length); // its buffer is written again while it is on its way
+    const frame = copyOf(payload, 0, payload.length); // the client reuses its buffer while the frame is in flight
     this.#network.options.watch.asked(this, frame);
     if (frame[0] === FRAME.write) {
       const head = decodeBatchHead(frameBody(frame));
@@ -199,7 +203,7 @@ class Connection extends Wire implements MessageSocket {
     this.leave(() => this.#end?.left());
   }
 
-  // ---- for the server's end
+  // ---- Called by ServerEnd
 
   carry(frame: Uint8Array, arrived: () => void): void {
     this.#network.options.watch.answered(this, frame);
@@ -214,7 +218,7 @@ class Connection extends Wire implements MessageSocket {
     this.back(() => this.break(why));
   }
 
-  /** In the server's process, once the client has it. */
+  /** Runs `run` in the server's process after one network latency. */
   told(run: () => void): void {
     this.leave(run);
   }
@@ -222,10 +226,10 @@ class Connection extends Wire implements MessageSocket {
 
 const ABNORMAL = 1006;
 
-/** What the connection layer sees of a WebSocket. */
+/** The server's side of a WebSocket, as the connection layer sees it. */
 class ServerEnd implements FrontConnection {
   readonly remote: string;
-  /** Sent and not yet with the client. */
+  /** Bytes that were sent but have not reached the client yet. */
   bufferedBytes = 0;
   readonly #wire: Connection;
   readonly #inbox: FrameInbox;

@@ -1,4 +1,5 @@
-// Replicas of one cluster in one process and in virtual time, over the engine that ships, stepped, on disks in memory.
+// A cluster that runs in one process and in virtual time. Its nodes use the real storage engine in stepped mode, on
+// in-memory disks.
 import type { ReplicaNode, ReplicaOptions } from '../../ts/kv/replica.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
@@ -46,12 +47,16 @@ export class Cluster implements AsyncDisposable {
     this.#replicas = o.ids.map((id) => new Replica(id, ++this.#lives, this.#surroundings));
   }
 
-  /** Of those that belong to it, or did. */
+  /** The ids of all nodes, including removed ones. A joining node that has no id yet is omitted. */
   get ids(): readonly number[] {
     return this.#replicas.map(({ id }) => id).filter((id) => id !== 0);
   }
 
-  /** An empty machine, which asks to join when it is started. @param place - of one that nobody uses; default: another one */
+  /**
+   * Adds a node with an empty disk, which sends a join request when it starts.
+   *
+   * @param machineId - An unused machine. Default: a new one.
+   */
   add(join: NonNullable<ReplicaOptions['join']>, place = this.#places + 1): Replica {
     const replica = new Replica(place, ++this.#lives, this.#surroundings, join);
     this.#replicas = [...this.#replicas, replica];
@@ -62,14 +67,14 @@ export class Cluster implements AsyncDisposable {
     return Math.max(...this.#replicas.map(({ place }) => place));
   }
 
-  /** All are gone, with their disks: others take the places where the first ones began. */
+  /** Destroys all nodes and their disks, and creates a new initial cluster on the original machines. */
   async renew(): Promise<void> {
     for (const replica of this.#replicas) await replica.crash();
     for (const replica of this.#replicas) this.retire(replica);
     this.#replicas = this.#surroundings.ids.map((id) => new Replica(id, ++this.#lives, this.#surroundings));
   }
 
-  /** This one is down, and never comes back. */
+  /** Permanently removes a stopped node and frees its disk. */
   retire(replica: Replica): void {
     this.#replicas = this.#replicas.filter((other) => other !== replica);
     replica.forget();
@@ -79,16 +84,16 @@ export class Cluster implements AsyncDisposable {
     return this.#replicas;
   }
 
-  /** The running process, or what is left of the last one. */
+  /** Returns the node with this id, whether it is running or not. */
   process(id: number): Replica {
     const found = this.#replicas.find((replica) => replica.id === id);
-    if (found === undefined) throw new Error(`no replica ${id}`);
+    if (found === undefined) throw new Error(`the cluster has no node ${id}`);
     return found;
   }
 
   node(id: number): ReplicaNode {
     const { node } = this.process(id);
-    if (node === null) throw new Error(`replica ${id} is not running`);
+    if (node === null) throw new Error(`node ${id} is not running`);
     return node;
   }
 
@@ -96,17 +101,17 @@ export class Cluster implements AsyncDisposable {
     return this.process(id).start();
   }
 
-  /** The power fails: what was not synced is lost or torn. */
+  /** Simulates a power failure: unsynced writes are lost or torn. */
   crash(id: number): Promise<void> {
     return this.process(id).crash();
   }
 
-  /** The next start finds an empty disk. */
+  /** Replaces the node's disk, so that its next start finds an empty one. */
   wipe(id: number): void {
     this.process(id).wipe();
   }
 
-  /** A leader that enough of the running replicas follow. */
+  /** Returns the id of a meta group leader that a quorum of the running nodes follows, or 0 if there is none. */
   leader(among: readonly number[] = this.ids): number {
     const rafts = among.flatMap((id) => this.process(id).raft ?? []);
     for (const { id, role, term, conf } of rafts) {

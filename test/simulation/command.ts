@@ -1,4 +1,4 @@
-// For those who run the simulator as a process of its own.
+// The entry point of `npm run test:simulate`.
 import { main } from './main.js';
 
 process.exitCode = await main(process.argv.slice(2));

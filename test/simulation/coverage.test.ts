@@ -1,4 +1,4 @@
-// What a run must be able to bring about: each of these was once asked for and silently did not happen.
+// Checks that the simulator reaches specific situations. Each of them was once intended but silently never occurred.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from './faults/stage.js';
@@ -38,24 +38,24 @@ function assertHappened(events: readonly RunEvent[], ...sequence: readonly RunEv
   }
 }
 
-test('more clients than sessions: some expire, and their clients are told', async () => {
+test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', async () => {
   const { events } = await run(9, 'sessionsMax=3', 'clients=5', 'faults=crash,cut,client-reset', 'faultEveryMs=200');
   assertHappened(events, { event: 'error', code: 'ERAFT_SESSION_EXPIRED' });
 });
 
-test('whoever guesses the id of a session gets no place in it', async () => {
+test('writes with a guessed session id violate no invariant', async () => {
   const { events } = await run(3, 'replicas=1', 'faults=guess', 'faultEveryMs=50', 'safetyMs=5000');
   assert.ok(events.filter((each) => matches(each, { event: 'fault', name: 'guess' })).length > 10);
 });
 
-test('a log that rots is repaired by the others, and an emptied disk takes no part any more', async () => {
+test('a log with bit rot is repaired, and a node with a wiped disk detects an identity mismatch', async () => {
   const settings = ['replicas=5', 'faults=bit-rot,emptied-disk', 'faultEveryMs=300', 'safetyMs=12000'];
   const { events } = await run(2, ...settings);
   assertHappened(events, { event: 'fault', name: 'bit-rot' }, { event: 'log-repaired' });
   assertHappened(events, { event: 'disk-emptied' }, { event: 'identity-mismatch' });
 });
 
-test('what a rotten log is given back counts: everybody is sound again, and holds the same', async () => {
+test('after log repair a node counts as intact again, so bit rot can hit further nodes', async () => {
   const settings = [
     'replicas=3',
     'faults=bit-rot',
@@ -68,16 +68,16 @@ test('what a rotten log is given back counts: everybody is sound again, and hold
   const { finding, faults } = await simulation.run();
   assert.equal(finding, null);
   assert.equal(simulation.atlas.sound.length, 3);
-  assert.ok(faults > 1, 'one replica after the other');
+  assert.ok(faults > 1, 'bit rot should be injected again after the first repair');
 });
 
-test('an older copy of a folder is noticed, and given everything back', async () => {
+test('a node whose data directory is rolled back detects it and repairs its log', async () => {
   const settings = ['replicas=3', 'faults=old-folder', 'faultEveryMs=500', 'safetyMs=8000', 'anew=false'];
   const { events } = await run(1, ...settings);
   assertHappened(events, { event: 'old-copy-restored' }, { event: 'data-loss-suspected' }, { event: 'log-repaired' });
 });
 
-test('a disk is emptied while there are shards: another node takes its place, and only shards that it had alone are lost', async () => {
+test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
   const settings = ['replicas=5', 'faults=emptied-disk', 'faultEveryMs=300', 'safetyMs=10000', 'anew=false'];
   const runs = [13, 16].map((seed) => run(seed, ...settings, 'changeEveryMs=0', 'placeEveryMs=500'));
   const events = (await Promise.all(runs)).flatMap((each) => each.events);
@@ -86,14 +86,14 @@ test('a disk is emptied while there are shards: another node takes its place, an
   assertHappened(events, { event: 'membership-changed', what: 'replace' });
 });
 
-test('a cluster with shards is made anew, and its successor is split, too', async () => {
+test('a recreated sharded cluster rejects old clients and splits again', async () => {
   const settings = ['replicas=3', 'faults=crash', 'safetyMs=5000', 'anew=true', 'changeEveryMs=0', 'placeEveryMs=500'];
   const { events } = await run(1, ...settings);
   assertHappened(events, { event: 'replica-added' }, { event: 'cluster-recreated' }, { event: 'replica-added' });
   assertHappened(events, { event: 'cluster-recreated' }, { event: 'error', code: 'ERAFT_WRONG_CLUSTER' });
 });
 
-test('shards split by themselves under faults, and alike in each run', async () => {
+test('automatic splits occur under faults and are deterministic', async () => {
   const settings = ['replicas=3', 'faults=crash,cut', 'safetyMs=6000', 'anew=false', 'keys=10', 'valueBytes=100'];
   const runOnce = () => run(1, ...settings, 'changeEveryMs=0', 'placeEveryMs=5000', 'splitSize=300', 'splitLoad=10');
   const { log, events } = await runOnce();
@@ -101,14 +101,14 @@ test('shards split by themselves under faults, and alike in each run', async () 
   assert.ok(log === (await runOnce()).log);
 });
 
-test('a store that refuses writes, or a flush, ends its replica, which comes back', async () => {
+test('a failed store write or flush stops the node, which then restarts', async () => {
   const settings = ['replicas=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const { events } = await run(2, ...settings);
   assertHappened(events, { event: 'replica-failed', operation: 'store-write' });
   assertHappened(events, { event: 'replica-failed', operation: 'store-flush' });
 });
 
-test('a full disk is felt by a replica, and passes', async () => {
+test('a node detects a full disk and recovers when space is available', async () => {
   const settings = ['replicas=1', 'faults=full-disk', 'faultEveryMs=500', 'safetyMs=13000', 'valueBytes=2000'];
   const more = [
     'segmentBytes=262144',

@@ -1,4 +1,4 @@
-// Same seed, same run: in this process again, and in others.
+// Checks that a seed determines the run, both within one process and across processes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runJobs } from './jobs.js';
@@ -7,7 +7,7 @@ import { type Result, runSeed } from './run-seed.js';
 
 const SEEDS = [3, 7, 12, 19, 31, 44];
 
-/** All that two runs of a seed must have in common. */
+/** Returns the fields that must be equal in two runs of one seed. */
 const facts = ({ seed, finding, events, operations, elections, faults, hash }: Result): unknown[] => [
   seed,
   finding,
@@ -18,11 +18,11 @@ const facts = ({ seed, finding, events, operations, elections, faults, hash }: R
   hash,
 ];
 
-test('a seed gives the same trace each time, in one process and in two; another seed gives another', async () => {
+test('a seed produces the same trace in any process, and different seeds produce different traces', async () => {
   const here: unknown[][] = [];
   for (const seed of SEEDS) {
     here.push(facts(await runSeed(drawOptions(seed))));
-    assert.deepEqual(facts(await runSeed(drawOptions(seed))), here.at(-1), `seed ${seed}, run again`);
+    assert.deepEqual(facts(await runSeed(drawOptions(seed))), here.at(-1), `the second run of seed ${seed} differs from the first`);
   }
   const there = new Map<number, unknown[]>();
   const rest = [...SEEDS];
@@ -35,7 +35,7 @@ test('a seed gives the same trace each time, in one process and in two; another 
   assert.equal(new Set(here.map((each) => each.at(-1))).size, SEEDS.length);
 });
 
-test('a readable log changes nothing about a run', async () => {
+test('writing a log does not change the run', async () => {
   const lines: string[] = [];
   const plain = await runSeed(drawOptions(5));
   const told = await runSeed(drawOptions(5), { write: (line) => lines.push(line) });

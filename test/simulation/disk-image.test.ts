@@ -1,4 +1,4 @@
-// What a disk must, and may, hold after a crash.
+// Tests the model of what a disk must and may contain after a crash.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -21,7 +21,10 @@ function found(entries: readonly number[], { term, vote }: Hard): Recovered {
   return { term, vote, commit: 0, lastIndex: entries.length, termRuns, compactedIndex: 0, compactedTerm: 0 };
 }
 
-/** Entries 1/1 and 1/2 durable with a vote for 2 in term 1; then 2/2 over the second, and 2/3, with a vote for 3 in term 2. */
+/**
+ * Creates an image with two submissions. The durable one has entries 1 and 2 of term 1, and a vote for node 2 in term
+ * 1. The pending one has entries 2 and 3 of term 2, and a vote for node 3 in term 2.
+ */
 function image(): DiskImage {
   const disk = new DiskImage();
   disk.submit({ ticket: 1, hard: hard(1, 2), heads: [head(1, 1), head(2, 1)], batches: [] });
@@ -30,7 +33,7 @@ function image(): DiskImage {
   return disk;
 }
 
-test('everything confirmed, or that and some of what was written behind it, in order, is what a disk may hold', () => {
+test('recovering the durable state plus any prefix of the pending writes is accepted', () => {
   const legal: [number[], Hard][] = [
     [[1, 1], hard(1, 2)],
     [[1, 1], hard(2, 3)],
@@ -40,7 +43,7 @@ test('everything confirmed, or that and some of what was written behind it, in o
   for (const [entries, vote] of legal) assert.equal(image().restart(found(entries, vote)), '', entries.join());
 });
 
-test('a lost entry, a lost vote and a log that never was are told', () => {
+test('recovering with a lost entry, a lost vote or an entry that was never written is rejected', () => {
   const illegal: [number[], Hard, string][] = [
     [[1], hard(1, 2), 'last entry lost'],
     [[], hard(1, 2), 'all entries lost'],
@@ -56,7 +59,7 @@ test('a lost entry, a lost vote and a log that never was are told', () => {
   }
 });
 
-test('votes may be durable before the records that were submitted with them', () => {
+test('a vote may become durable before the entries that were submitted with it', () => {
   const disk = image();
   disk.confirm(1, 2);
   assert.deepEqual([disk.durableHard.term, disk.durableHard.vote, disk.durable.length], [2, 3, 2]);
@@ -64,7 +67,7 @@ test('votes may be durable before the records that were submitted with them', ()
   assertGolden('vote that was never cast', image().restart(found([1, 1], hard(3, 1))));
 });
 
-test('a log that is cut short may end with what was replaced behind the cut', () => {
+test('a log truncated at a corruption may end with an entry that was later overwritten', () => {
   const left = found([1, 1], hard(2, 3));
   const disk = image();
   disk.confirm(2, 2);
@@ -74,19 +77,19 @@ test('a log that is cut short may end with what was replaced behind the cut', ()
   assert.notEqual(disk.beginning(never).restart(never), '');
 });
 
-test('what was cut off in front is believed, and what follows is compared', () => {
+test('only the entries after the compacted prefix are compared', () => {
   const disk = image();
   disk.confirm(2, 2);
   const recovered = { ...found([], hard(2, 3)), lastIndex: 3, compactedIndex: 2, compactedTerm: 2 };
   assert.equal(disk.restart({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
 });
 
-test('an installation that was interrupted is completed, also where the log has rotted', () => {
+test('a corrupt log may recover to a snapshot only if its installation had started', () => {
   const left = { ...found([], hard(2, 3)), lastIndex: 5, compactedIndex: 5, compactedTerm: 2 };
   const snapshot = [head(1, 1), head(2, 2), head(3, 2), head(4, 2), head(5, 2)];
   const disk = image();
   disk.confirm(2, 2);
-  assert.notEqual(disk.beginning(left).restart(left), '', 'nobody has installed anything');
+  assert.notEqual(disk.beginning(left).restart(left), '', 'no snapshot installation has started yet');
   disk.install(snapshot);
   assert.equal(disk.beginning(left).restart(left), '');
 });

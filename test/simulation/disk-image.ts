@@ -1,10 +1,10 @@
-// What the disk of one replica holds of its group, from what was submitted to it and what it confirmed: the image that a crash
-// now would leave at least, and what it may leave at most.
+// A model of one replica's log on disk, built from WAL submissions and durability notifications. It knows the least and
+// the most that a crash may leave.
 import { decodeSplit } from '../../ts/proto/split-record.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { hex } from './scope.js';
 
-/** What an entry is known by: two records with the same head hold the same bytes. */
+/** Identifies a log entry. Two records with equal headers have the same bytes. */
 export interface Head {
   readonly index: number;
   readonly term: number;
@@ -12,11 +12,11 @@ export interface Head {
   readonly firstRevision: number;
   readonly count: number;
   readonly crc: number;
-  /** Of a split. */
+  /** Set only for a split entry. */
   readonly split?: SplitHead;
 }
 
-/** The group that a split makes, and its first key in hexadecimal digits. */
+/** The child group of a split, and its first key in hex. */
 export interface SplitHead {
   readonly group: number;
   readonly key: string;
@@ -32,14 +32,14 @@ export interface Submission {
   readonly ticket: number;
   readonly hard: Hard | null;
   readonly heads: readonly Head[];
-  /** The batches of sessions in it: session/sequence. */
+  /** The ids of the client batches in the entries, as `session/sequence`. */
   readonly batches: readonly string[];
 }
 
-/** What recovery found. */
+/** The log state that recovery found at startup. */
 export interface Recovered extends Hard {
   readonly lastIndex: number;
-  /** Pairs of first index and term. */
+  /** A flat list of pairs: the first index of each term, and the term. */
   readonly termRuns: Float64Array;
   readonly compactedIndex: number;
   readonly compactedTerm: number;
@@ -47,7 +47,7 @@ export interface Recovered extends Hard {
 
 const NOTHING: Hard = { term: 0, vote: 0, commit: 0 };
 
-/** Record headers of docs/log-format.md, as they lie in `slab[start..end)`. */
+/** Parses the headers of the records in `slab[start..end)`. See docs/log-format.md. */
 export function headsOf(slab: Uint8Array, start: number, end: number): Head[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
   const u64 = (at: number): number => view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x1_0000_0000;
@@ -79,7 +79,7 @@ const COMMANDS = 2;
 const SESSION_AT = 24;
 const SEQUENCE_AT = 32;
 
-/** The batches of sessions in these records, as their clients know them: of each the head of its fixed shape is read. */
+/** Returns the ids of the batches in these records that belong to a session. Reads them at fixed offsets. */
 export function batchesOf(slab: Uint8Array, start: number, end: number): string[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
   const u64 = (at: number): number => view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x1_0000_0000;
@@ -98,26 +98,31 @@ export function batchesOf(slab: Uint8Array, start: number, end: number): string[
   return batches;
 }
 
-/** What a batch is called by its session and its sequence there. */
+/** Returns the id of a batch within its group. */
 export function batchName(session: number, sequence: number): string {
   return `${session}/${sequence}`;
 }
 
 export class DiskImage {
-  /** All that was submitted, durable or not; entry `index` at `index - 1`. What was cut off in front stays known. */
+  /** The submitted log, durable or not, with entry `index` at `index - 1`. Compacted entries are kept. */
   log: Head[] = [];
   hard: Hard = NOTHING;
-  /** The same, of what is durable. */
+  /** The durable log, in the same layout as `log`. */
   durable: Head[] = [];
   durableHard: Hard = NOTHING;
-  /** All that was ever submitted, by index and term: a log that is cut short may end with what was replaced behind the cut. */
+  /**
+   * Every entry ever submitted, keyed by `index/term`. A log that is truncated at a corruption may end with an entry
+   * that a later write had replaced.
+   */
   #ever = new Map<string, Head>();
   #queue: Submission[] = [];
   #installing: Head[] | null = null;
-  /** A split has made the group here, and nothing behind that is durable: a crash may leave nothing of it. */
+  /**
+   * True while the replica was created by a split and has no durable write yet. A crash may then leave no trace of it.
+   */
   #isNewborn = false;
 
-  /** The same disk once more, as it is now. */
+  /** Returns an independent copy of the image. */
   copy(): DiskImage {
     const copy = new DiskImage();
     copy.log = [...this.log];
@@ -131,7 +136,10 @@ export class DiskImage {
     return copy;
   }
 
-  /** A split makes the group here: it goes on from these entries, and keeps what it has promised before. */
+  /**
+   * Initializes a split child with the parent's log up to the split. Keeps an existing hard state unless its term is
+   * older.
+   */
   begin(prefix: readonly Head[]): void {
     const hard = { term: prefix.at(-1)?.term ?? 0, vote: 0, commit: prefix.length };
     this.log = [...prefix];
@@ -150,7 +158,9 @@ export class DiskImage {
     this.#queue.push(submission);
   }
 
-  /** Everything up to `ticket` is on disk; terms and votes up to `votes`, which may be ahead. */
+  /**
+   * Marks submissions durable up to `walSequence`, and their terms and votes up to `voteSequence`, which may be higher.
+   */
   confirm(ticket: number, votes: number): void {
     while (this.#queue.length > 0 && (this.#queue[0] as Submission).ticket <= ticket) {
       const { heads, hard } = this.#queue.shift() as Submission;
@@ -165,12 +175,15 @@ export class DiskImage {
     }
   }
 
-  /** A snapshot begins to take the place of the log, which is what led up to it from now on, or still what it was. */
+  /**
+   * Starts a snapshot installation. Until it finishes, a crash leaves either the old log or `prefix`, the entries that
+   * the snapshot covers.
+   */
   install(prefix: readonly Head[]): void {
     this.#installing = [...prefix];
   }
 
-  /** It has taken its place. */
+  /** Replaces the log with the entries that the installed snapshot covers. */
   installed(): void {
     if (this.#installing === null) return;
     this.log = [...this.#installing];
@@ -183,18 +196,21 @@ export class DiskImage {
     this.#installing = null;
   }
 
-  /** The beginning of it that a repair of the log has left, as it was then, and the vote that came with it. */
+  /**
+   * Returns the image of a log that recovery truncated at a corruption: the surviving prefix and the recovered hard
+   * state.
+   */
   beginning(found: Recovered): DiskImage {
     const { lastIndex, compactedIndex, term, vote, commit } = found;
     const image = new DiskImage();
     image.#ever = this.#ever;
-    // Opening completes an installation that was interrupted, whatever has become of the log.
+    // Startup completes an interrupted snapshot installation, even if the log is corrupt.
     const isReplaced = this.#installing?.[compactedIndex - 1]?.term === found.compactedTerm;
     const before = isReplaced ? (this.#installing ?? []) : this.log;
     image.log = before.slice(0, Math.min(compactedIndex, lastIndex));
     for (let index = image.log.length + 1; index <= lastIndex; index++) {
       const head = this.#ever.get(`${index}/${termOf(found, index)}`);
-      if (head === undefined) break; // nobody wrote it: the one who compares finds it missing
+      if (head === undefined) break; // never submitted: checkAndRestart() reports it
       image.log.push(head);
     }
     image.durable = [...image.log];
@@ -208,10 +224,10 @@ export class DiskImage {
   }
 
   /**
-   * The replica was started again. What it recovered must be what was durable, or that and some of what was submitted after it,
-   * in order.
+   * Checks the state that recovery found, and resets the image to it. That state must be the durable state plus a
+   * prefix of the pending submissions.
    *
-   * @returns what is wrong with it; '' when nothing is
+   * @returns A description of the mismatch, or '' if there is none.
    */
   restart(found: Recovered): string {
     const wrong = this.differs(found.term, found.vote, found.lastIndex, termOf(found, found.lastIndex));
@@ -224,23 +240,28 @@ export class DiskImage {
     if (wrong !== '') return wrong;
     const other = this.log.find(({ index, term }) => index > found.compactedIndex && termOf(found, index) !== term);
     if (other === undefined) return '';
-    return `entry ${other.index} is of term ${termOf(found, other.index)}, and ${other.term} was written`;
+    return `entry ${other.index} has term ${termOf(found, other.index)}, but was written with term ${other.term}`;
   }
 
-  /** What is wrong with a disk that holds this vote, and this entry as its last; '' when nothing is. */
+  /**
+   * Checks whether the disk may contain this term, vote and last entry. Returns a description of the mismatch, or '' if
+   * there is none.
+   */
   differs(term: number, vote: number, lastIndex: number, lastTerm: number): string {
     const votes = [this.durableHard, ...this.#queue.flatMap(({ hard }) => hard ?? [])];
     if (this.#isNewborn && this.durableHard.vote === 0) votes.push(NOTHING);
     if (!votes.some((known) => known.term === term && known.vote === vote)) {
       const known = `a vote for ${this.durableHard.vote} in term ${this.durableHard.term} was durable`;
-      return `${known}, and there is one for ${vote} in term ${term}`;
+      return `${known}, but the disk has a vote for ${vote} in term ${term}`;
     }
     if (this.#moment(lastIndex, lastTerm) !== null) return '';
     const last = this.durable.at(-1);
-    return `${last?.term ?? 0}/${last?.index ?? 0} was durable, and ${lastTerm}/${lastIndex} is its last entry`;
+    return `entry ${last?.index ?? 0} of term ${last?.term ?? 0} was durable, but the log ends at entry ${lastIndex} of term ${lastTerm}`;
   }
 
-  /** The log between two writes, at a moment when this was its last entry; null: there was none since what is durable. */
+  /**
+   * Replays the pending writes onto the durable log until it ends with the given entry. Returns null if it never does.
+   */
   #moment(lastIndex: number, lastTerm: number): Head[] | null {
     const log = [...this.durable];
     const isIt = (): boolean => log.length === lastIndex && (log.at(-1)?.term ?? 0) === lastTerm;
@@ -258,7 +279,7 @@ export class DiskImage {
   }
 }
 
-/** Puts a record where it belongs; what was there and behind it is gone. */
+/** Writes an entry at its index, and discards any existing entries from that index on. */
 function put(log: Head[], head: Head): void {
   log.length = Math.min(log.length, head.index - 1);
   log.push(head);

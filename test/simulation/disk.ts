@@ -1,4 +1,4 @@
-// The disk of one replica, which stays while its process comes and goes, and what may become of it.
+// A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
 import { Openings } from '../../ts/host/members/openings.js';
 import {
   copyMemory,
@@ -11,38 +11,38 @@ import {
 } from '../../ts/storage/index.js';
 import type { Holdings } from './holdings.js';
 
-/** A copy of a data folder. */
+/** A saved copy of a data directory. */
 interface FolderCopy {
   readonly disk: number;
   readonly held: ReturnType<Holdings['copy']>;
-  /** How many openings of the replica it knows. */
+  /** How many incarnations the node had when the copy was made. */
   readonly openings: number;
 }
 
 export abstract class Disk {
-  /** What it should hold of each group. */
+  /** Tracks what the disk should contain for each group. */
   abstract readonly holdings: Holdings;
-  /** It was exchanged for an empty one. */
+  /** Whether the disk was replaced with an empty one. */
   emptied = false;
   limited = false;
-  /** Where bits of it have changed in what was acknowledged; '' = nowhere. */
+  /** Describes where bits were flipped in acknowledged data. Empty if there is no undetected bit rot. */
   rotten = '';
-  /** Its log was damaged, or is an older one, and the others have not given everything back yet. */
+  /** Whether the log was corrupted or rolled back, and log repair has not finished. */
   repairing = false;
-  /** Its folder is an older copy of itself, and its replica does not know so yet. */
+  /** Whether the data directory was rolled back to an older copy, and the node has not detected it yet. */
   unaware = false;
   readonly #name: string;
-  /** Another number: another disk, empty at first. */
+  /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
   #current = 0;
   #disks = 1;
   #uid = '';
-  /** The numbers of its openings, the last one last. */
+  /** The ids of the node's incarnations, oldest first. */
   readonly #openings: string[] = [];
-  /** Those that its folder does not know, although somebody may remember them. */
+  /** The incarnations that a rollback erased from the data directory. Peers may still remember them. */
   #forgotten: readonly string[] = [];
   #copy: FolderCopy | null = null;
 
-  /** @param name - that no other disk of this process has */
+  /** @param name - A name that is unique within the test process. */
   constructor(name: string) {
     this.#name = name;
   }
@@ -55,7 +55,7 @@ export abstract class Disk {
     return `${this.#name}-${disk}`;
   }
 
-  /** A process has opened it. */
+  /** Called when a process has opened the storage. */
   protected opened(storage: Storage): void {
     const { identity, openings } = storage;
     const groups = storage.groups();
@@ -73,18 +73,18 @@ export abstract class Disk {
     this.holdings.opened(groups, isRotten);
   }
 
-  /** It takes no more than so many bytes from now on; -1: whatever comes. */
+  /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
   limit(bytes: number): void {
     this.limited = bytes >= 0;
     limitMemory(this.memory, bytes);
   }
 
-  /** So many writes into its store fail from now on, and so many flushes. */
+  /** Makes the given numbers of upcoming store writes and flushes fail. */
   failStore(writes: number, flushes: number): void {
     failMemoryStore(this.memory, writes, flushes);
   }
 
-  /** The others have given it everything back: nothing of what it had acknowledged is lost any more. */
+  /** Called when log repair has restored all entries that the node had acknowledged. */
   repaired(): void {
     this.repairing = false;
     this.#forgotten = [];
@@ -95,45 +95,47 @@ export abstract class Disk {
     return this.#copy !== null;
   }
 
-  /** Somebody copies its folder while its replica is down. */
+  /** Saves a copy of the data directory. The node must be down. */
   copyFolder(): void {
     const disk = this.#disks++;
     copyMemory(this.memory, this.#memoryOf(disk));
     this.#copy = { disk, held: this.holdings.copy(), openings: this.#openings.length };
   }
 
-  /** Would the replicas of each of these disks miss something in its copy, whatever happens to them now? */
+  /** Returns whether each of `others` has durably recorded an incarnation of node `id` that the saved copy lacks. */
   protected isMissedOn(id: number, others: readonly Disk[]): boolean {
     const since = this.#openings.slice(this.#copy?.openings);
     return this.hasCopy && others.every((other) => since.includes(other.#remembers(id, this.#uid)));
   }
 
-  /** The last opening of that replica that is noted here. */
+  /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
   #remembers(id: number, uid: string): string {
     const notes = (): Uint8Array => memoryNotes(this.memory);
     const openings = new Openings({ current: '', has: () => true, notes, setNotes: () => undefined }, '');
     return openings.knownOf(id, uid).at(-1) ?? '';
   }
 
-  /** Its copy takes the place of its folder. */
+  /** Replaces the data directory with its saved copy. */
   putBack(): void {
-    if (this.#copy === null) throw new Error(`there is no copy of ${this.#name}`);
+    if (this.#copy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
     const { disk, held, openings } = this.#copy;
     this.#copy = null;
     this.#forgotten = this.#openings.slice(openings);
     this.#current = disk;
-    this.repairing = true; // first: what comes back with the copy may have left since
+    this.repairing = true; // Set first, because the copy may bring back replicas that were removed after it was made.
     this.holdings.replace(held);
     this.limit(this.limited ? 1 : -1);
   }
 
-  /** Some bits of its log change while its replica is down. Returns where; '' when there is nothing that was acknowledged. */
+  /**
+   * Flips bits in the log while the node is down. Returns their location, or '' if the log has no acknowledged data.
+   */
   rot(seed: number): string {
     this.rotten = rotMemory(this.memory, seed);
     return this.rotten;
   }
 
-  /** The next start finds an empty one. */
+  /** Replaces the disk with an empty one. */
   wipe(): void {
     this.#current = this.#disks++;
     this.#copy = null;
@@ -141,7 +143,7 @@ export abstract class Disk {
     this.holdings.replace([]);
   }
 
-  /** Nobody uses it any more. */
+  /** Frees the memory of the disk and its copies. */
   forget(): void {
     for (let disk = 0; disk < this.#disks; disk++) forgetMemory(this.#memoryOf(disk));
   }

@@ -1,4 +1,4 @@
-// What stands between the process of a replica and its clients: the connection layer and the HTTP interface that ship.
+// Connects a simulated node to its clients through the real connection layer and the real HTTP API.
 import type { Clock, Random } from '../../ts/base/clock.js';
 import { SILENT } from '../../ts/base/logger.js';
 import { LinkedKeyValue } from '../../ts/client/linked-key-value.js';
@@ -17,9 +17,9 @@ export interface DoorsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: ServerLimits;
-  /** Sees what HTTP asks of the service. */
+  /** Observes the frames between the HTTP API and the key-value service. */
   readonly watch: Pick<Watch, 'asked' | 'answered'>;
-  /** Promises may have been settled: what waits for them has to run. */
+  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
   readonly onSettle: () => void;
 }
 
@@ -66,13 +66,15 @@ export class Doors {
     if (request.path === '/v1/snapshot') this.#settleUntilDone();
   }
 
-  /** A backup goes on by many small promises, which nobody else may settle. */
+  /**
+   * A backup advances through a chain of promises that no simulated event signals, so this runs them every millisecond.
+   */
   #settleUntilDone(): void {
     this.#o.onSettle();
     if (this.http.counts.inFlightNow > 0) this.#o.clock.after(1, () => this.#settleUntilDone());
   }
 
-  /** The process ends in good order: what it has answered leaves, and a goodbye. */
+  /** Shuts down gracefully: sends the pending responses, then closes the connections. */
   close(): void {
     this.#flush();
     void this.hub.close();
@@ -86,6 +88,7 @@ export class Doors {
   }
 }
 
+/** Wraps `clock` so that `onPromiseSettled` is called after each of its callbacks. */
 function settlingClock(clock: Clock, onSettle: () => void): Clock {
   const settling = (run: () => void) => (): void => {
     run();
@@ -98,7 +101,9 @@ function settlingClock(clock: Clock, onSettle: () => void): Clock {
   };
 }
 
-/** Tells of every request and answer, and that an answer may settle a promise. */
+/**
+ * Wraps the service to report each request and response to the checker, and to signal that a promise may have settled.
+ */
 function watchedService({ service, watch, onSettle }: DoorsOptions): FrameService {
   return {
     handle: (frame, from) => {

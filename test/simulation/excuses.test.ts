@@ -5,13 +5,13 @@ import { failedOperation } from './excuses.js';
 
 test('the simulator recognizes the messages with which the engine reports storage failures', () => {
   const sources = {
-    'apply/steps.rs': 'store-write',
-    'upkeep.rs': 'store-flush',
-    'snapshots/install.rs': 'snapshot',
-    'snapshots/remove.rs': 'snapshot',
+    'native/core/src/engine/apply/steps.rs': 'store-write',
+    'native/core/src/engine/upkeep.rs': 'store-flush',
+    'native/core/src/engine/snapshots/install.rs': 'snapshot',
+    'native/core/src/engine/snapshots/remove.rs': 'snapshot',
   };
   for (const [path, operation] of Object.entries(sources)) {
-    const literals = readText(`native/core/src/engine/${path}`).match(/".*"/g) ?? [];
+    const literals = readText(path).match(/".*"/g) ?? [];
     assert.ok(
       literals.some((message) => failedOperation(new Error(message)) === operation),
       path,

@@ -1,12 +1,12 @@
-// Which failures of replicas were brought about, and are none of a defect: their disks were told to fail.
+// Distinguishes node failures that an injected disk fault explains from those that indicate a bug.
 import { EraftError } from '../../ts/base/errors.js';
 import type { DiskFault } from '../../ts/storage/index.js';
 import type { Replica } from './replica.js';
 
-/** `store`: its writes or flushes are refused; else an operation on the files of the log and of snapshots. */
+/** `store` means that store writes or flushes fail. The other faults affect operations on WAL and snapshot files. */
 export type Trouble = DiskFault | 'store';
 
-/** What an opening may end with when the disk was told to fail. */
+/** The errors with which a node may fail to start while it has an injected disk fault. */
 const PASSING: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
 
 /** `snapshot` stands for installing a snapshot or removing a replica, which use both the store and files. */
@@ -14,12 +14,12 @@ export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'othe
 
 /**
  * Classifies a failure of the storage. The native engine reports all of them as ERAFT_FAILED, so only the text tells
- * them apart. excuses.test.ts fails if a pattern no longer matches.
+ * them apart. expected-failures.test.ts fails if a pattern no longer matches.
  */
 export function failedOperation({ message }: Error): FailedOperation {
-  if (/the store .*cannot be written/.test(message)) return 'store-write';
-  if (/the store .*cannot be flushed/.test(message)) return 'store-flush';
-  return /could not be (installed|removed from here)/.test(message) ? 'snapshot' : 'other';
+  if (/cannot write the store of /.test(message)) return 'store-write';
+  if (/cannot flush the store/.test(message)) return 'store-flush';
+  return /cannot (install the snapshot at|remove the replica of) /.test(message) ? 'snapshot' : 'other';
 }
 
 export class Excuses {
@@ -30,17 +30,17 @@ export class Excuses {
     this.#troubles.set(replica, troubles.add(trouble));
   }
 
-  /** Nothing works any more until it has crashed. */
+  /** Returns whether the node's disk simulates a power loss, after which it works again only after a crash. */
   needsCrash(replica: Replica): boolean {
     return this.#troubles.get(replica)?.has('power-loss') === true;
   }
 
-  /** Its disk works again. */
+  /** Forgets the node's injected faults, because a crash clears them. */
   crashed(replica: Replica): void {
     this.#troubles.delete(replica);
   }
 
-  /** What is wrong with it that a replica has failed as it did; '' when it had to. */
+  /** Returns a description of the node's failure if no injected fault explains it, and '' otherwise. */
   judge(replica: Replica): string {
     const { failed } = replica;
     const troubles = this.#troubles.get(replica);
@@ -51,10 +51,10 @@ export class Excuses {
     const files = replica.limited || (troubles?.size ?? 0) > Number(store);
     const operation = failedOperation(failed);
     const excused = { 'store-write': store, 'store-flush': store, snapshot: store || files, other: files }[operation];
-    return excused ? '' : `${failed.message}, and its disk was told: ${[...(troubles ?? [])].join(', ')}`;
+    return excused ? '' : `${failed.message} (not explained by the injected faults: ${[...(troubles ?? [])].join(', ')})`;
   }
 
-  /** May an opening of this replica have ended so? */
+  /** Returns whether an injected fault explains why the node failed to start with `error`. */
   excuse(replica: Replica, error: unknown): boolean {
     if (!this.#troubles.has(replica) && !replica.limited) return false;
     return EraftError.is(error) && PASSING.has(error.code);

@@ -1,10 +1,10 @@
-// The slowest checker there is: tries every order, and every revision that was not told. It shares nothing with the one that
-// it is held against but the form of a history, and says by its own words what a store does.
+// A brute-force linearizability checker that tries every order and every unreported revision. It is the oracle for the
+// real checker, with which it shares only the history types. It has its own model of the store.
 import type { Change, Condition, Input, Operation, Output, Seen } from './linearizability/index.js';
 
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
 
-/** What a store answers, told in full, and what it is afterwards. */
+/** Executes one operation. Returns its complete output and the resulting store. */
 export function execute(
   store: Store,
   input: Input,
@@ -73,19 +73,23 @@ function shownOf(store: Store, key: string): Seen | null {
   return store.get(key) ?? null;
 }
 
-/** Keys are plain ASCII here. */
+/** Assumes ASCII keys. */
 function rangeIn(store: Store, range: Input & { op: 'scan' | 'deleteRange' }): string[] {
   const keys = [...store.keys()].filter((key) => key >= range.first && (range.end === '' || key < range.end)).sort();
   if (range.reverse === true) keys.reverse();
   return keys.slice(0, range.limit ?? keys.length);
 }
 
-/** Stale reads are not for it; scans are whole. */
+/** Returns whether the history is linearizable. Does not support stale reads or partial scan pages. */
 export function isLinearizable(history: readonly Operation[]): boolean {
   return hasOrder(history, new Map(), 0, new Set(revisionsIn(history)));
 }
 
-/** @param named - revisions that somebody told, saw or asked for */
+/**
+ * Returns whether the remaining operations have a legal order that starts from `store`.
+ *
+ * @param knownRevisions - All revisions that appear in the history's inputs and outputs.
+ */
 function hasOrder(left: readonly Operation[], store: Store, last: number, named: ReadonlySet<number>): boolean {
   const open = left.filter((op) => typeof op.outcome !== 'string');
   if (open.length === 0) return true;
@@ -103,7 +107,10 @@ function hasOrder(left: readonly Operation[], store: Store, last: number, named:
   return false;
 }
 
-/** One that was not told is any that was named, or one between, of which there are always enough. */
+/**
+ * Returns the revisions that `op` may have. An unreported revision is a known one, or a fraction that stands for an
+ * unseen one.
+ */
 function revisionsFor(op: Operation, last: number, named: ReadonlySet<number>): number[] {
   const told = typeof op.outcome === 'string' ? undefined : op.outcome;
   const silent =
@@ -113,7 +120,7 @@ function revisionsFor(op: Operation, last: number, named: ReadonlySet<number>): 
   return [...[...named].filter((each) => each > last), last + 1 / 1024];
 }
 
-/** What was told must be so; what was not told may be anything. But a success is no failure. */
+/** Compares only the fields that the client observed, except that success and failure must always match. */
 function agrees(told: Output, real: Output): boolean {
   if ((told.failed === undefined) !== (real.failed === undefined)) return false;
   if ((told.refused ?? false) !== (real.refused ?? false)) return false;

@@ -1,4 +1,4 @@
-// Fates are read from the log, and no history is called legal that is none.
+// Checks that unknown outcomes are resolved from the log, and that this never makes an illegal history legal.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkHistory, type History } from './linearizability/index.js';
@@ -22,7 +22,7 @@ function doubtfulIn(history: History): number[] {
   return history.flatMap((op, i) => (op.outcome === 'unknown' && op.input.op === 'append' ? [i] : []));
 }
 
-/** The first run in which some appends have no answer. */
+/** Returns the histories of the first seed that leaves some append with an unknown outcome. */
 async function run(): Promise<Chapter> {
   for (let seed = 1; seed <= 20; seed++) {
     const outcome = await new Simulation(override(drawOptions(seed), SETTINGS)).run();
@@ -30,10 +30,10 @@ async function run(): Promise<Chapter> {
     const [chapter] = outcome.chapters;
     if (chapter !== undefined && doubtfulIn(chapter.history).length > 0) return chapter;
   }
-  throw new Error('in no run was an append left without an answer');
+  throw new Error('no seed left an append with an unknown outcome');
 }
 
-test('writes without an answer have the revision that the log gave them, or none', async () => {
+test('a write with unknown outcome resolves to its revision in the log, or to not applied', async () => {
   const { history, settled } = await run();
   for (const i of doubtfulIn(history)) {
     const { outcome = 'unknown' } = settled[i] ?? {};
@@ -46,7 +46,7 @@ test('writes without an answer have the revision that the log gave them, or none
   );
 });
 
-test('an answer that no order explains is refused with fates as without them', async () => {
+test('an impossible read is rejected with and without resolved outcomes', async () => {
   const { history, settled } = await run();
   const last = history.findLastIndex((op) => op.input.op === 'get' && typeof op.outcome === 'object');
   for (const ops of [history, settled]) {

@@ -1,13 +1,14 @@
-// What became of writes whose callers never heard: the log tells, once a run is over.
+// Resolves writes with unknown outcome after a run, by replaying the committed log.
 //
-// A checker that knows nothing of a write must try it at every place from its call on, or nowhere; of many such writes it
-// never comes to an end. The simulator has seen the log.
+// The linearizability checker must try such a write at every position after its call, and also leave it out. With many
+// of them the search does not finish. The simulator can avoid this because it has seen the log.
 //
-// Claim:   a history with these fates filled in is linearizable only if the history that clients saw is.
-// Why:     an unknown write may take effect at any moment after its call, or never. A fate names one of these moments, or
-//          says never: it takes possibilities away and adds none.
-// And:     a fate may be wrong (after a snapshot not every record is known here): such a history is refused, and
-//          then the one that clients saw is checked by itself (run-seed.ts).
+// Claim:   the resolved history is linearizable only if the history that the clients saw is.
+// Why:     an unknown write may take effect at any time after its call, or never. Resolving it picks one of these
+//          possibilities, so it removes legal orders and adds none.
+//
+// A resolved outcome may be wrong, because not every record is known here after a snapshot. If the resolved history is
+// rejected, run-seed.ts therefore checks the original history.
 import {
   COMMAND,
   type DecodedCommand,
@@ -21,37 +22,37 @@ import { isWide, Ledger, type Place } from './ledger.js';
 import type { History, Input, Operation } from './linearizability/history.js';
 import type { Scope } from './scope.js';
 
-/** The log of a group, as the watch knows it to be committed. */
+/** A group's committed log, as the invariant checker has recorded it. */
 export interface Committed {
   readonly group: number;
   readonly committed: readonly { readonly term: number; readonly crc: number }[];
-  /** The split that has made the group: what is before it stands in the log of another one, too. */
+  /** The split that created the group. The entries up to it are also in the parent's log. */
   readonly origin: { readonly parent: number; readonly index: number } | null;
-  /** The keys that the group has when all up to this entry is applied. */
+  /** Returns the group's key range after entry `index` is applied. */
   scopeAt(index: number): Scope;
 }
 
 export interface Applied extends DecodedCommand {
   readonly revision: number;
-  /** Its group, session and sequence. */
+  /** The id of the command's batch, as `group/session/sequence`. */
   readonly batch: string;
-  /** Of its record. */
+  /** The log time of the command's entry. */
   readonly time: number;
 }
 
 const COMMANDS = 2;
 const PREFIX_BYTES = 8;
 
-/** Keeps the records that were submitted to any disk. */
+/** Collects the records that any node submits to its WAL, and replays the committed ones. */
 export class Fates {
   readonly #sessionsMax: number;
-  readonly #records = new Map<string, Uint8Array>(); // by index, term and checksum
+  readonly #records = new Map<string, Uint8Array>(); // keyed by index, term and checksum
 
   constructor(sessionsMax: number) {
     this.#sessionsMax = sessionsMax;
   }
 
-  /** Records as they lie in `slab[start..end)`; copied. */
+  /** Copies the command records in `slab[start..end)`. */
   note(slab: Uint8Array, start: number, end: number): void {
     const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
     for (let at = start; at < end; ) {
@@ -62,7 +63,9 @@ export class Fates {
     }
   }
 
-  /** The history with an answer for each unknown write that the committed log tells of, and without those that are not in it. */
+  /**
+   * Returns the history with each identifiable unknown write resolved, to its revision in the log or to not applied.
+   */
   settle(history: History, logs: readonly Committed[]): History {
     const last = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, placeOf(op))));
     const unknown = history.some((op) => op.outcome === 'unknown' && markOf(op.input) !== null);
@@ -76,7 +79,7 @@ export class Fates {
     });
   }
 
-  /** The revision of each write that was applied and can be told from all others. */
+  /** Returns the revision of each applied write that has a fingerprint. */
   #revisions(logs: readonly Committed[]): Map<string, number> {
     const found = new Map<string, number>();
     for (const applied of this.applied(logs)) {
@@ -86,7 +89,11 @@ export class Fates {
     return found;
   }
 
-  /** The commands that were evaluated, and the parts of transactions. @param logs - each behind the one that it was split from */
+  /**
+   * Yields the commands that were executed, including the parts of transactions.
+   *
+   * @param logs - Ordered so that each parent precedes its children.
+   */
   *applied(logs: readonly Committed[]): Generator<Applied> {
     const inherited = new Map<number, Ledger>();
     for (const { group, committed, origin, scopeAt } of logs) {
@@ -138,7 +145,7 @@ interface Session {
   lastUsed: number;
 }
 
-/** Whose batches are applied: as docs/log-format.md has it. */
+/** A model of the session table, which decides whether a batch is applied. See docs/log-format.md. */
 class Sessions {
   readonly #max: number;
   readonly #sessions = new Map<number, Session>();
@@ -147,7 +154,7 @@ class Sessions {
     this.#max = max;
   }
 
-  /** Is this batch, whose first revision is `revision`, applied? */
+  /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
   take(body: Uint8Array, revision: number, isHere: boolean): boolean {
     const { session, sequence } = decodeBatchHead(body);
     if (session === 0) return isHere;
@@ -159,7 +166,7 @@ class Sessions {
     return true;
   }
 
-  /** The least recently used one gives way. */
+  /** Adds a session. If the table is full, evicts the least recently used one. */
   register(revision: number, secret: string): void {
     if (this.#sessions.size >= this.#max) {
       const [oldest] = [...this.#sessions].sort(([, a], [, b]) => a.lastUsed - b.lastUsed);
@@ -185,7 +192,11 @@ function u64(view: DataView, at: number): number {
   return view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x1_0000_0000;
 }
 
-/** What tells a write from all others: no value, and no summand, is written twice. null: nothing does, or not whether it happened. */
+/**
+ * Returns a string that identifies a write, which works because the workload never reuses a value or an increment.
+ * Returns null for deletions and conditional writes, whose presence in the log does not identify them or show their
+ * result.
+ */
 function markOf(input: Input): string | null {
   if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;
   if (input.op === 'increment') return `${input.key} ${input.by}`;

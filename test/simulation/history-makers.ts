@@ -1,7 +1,11 @@
-// Histories in few words: `by(2, 5, 7).get('k', 'b@17')` is client 2, called at 5, answered at 7.
+// Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2, called at time 5, that
+// returned value 'b' with revision 17 at time 7.
 import type { Change, Condition, Input, Operation, Output, Seen } from './linearizability/index.js';
 
-/** `null`: no entry. `'b@17'`: value and revision; `'b'`: the value alone; `'@17'`: the revision alone; `''`: an entry. */
+/**
+ * An observed entry: `'b@17'` has a value and a revision, `'b'` only a value, `'@17'` only a revision, and `''`
+ * neither. `null` means that the key is absent.
+ */
 export type Shown = string | null;
 
 interface RangeWords {
@@ -21,7 +25,7 @@ export interface Maker {
   get(key: string, shown: Shown, mode?: ReadWords): Operation;
   getMany(shown: Readonly<Record<string, Shown>>, mode?: ReadWords): Operation;
   scan(range: RangeWords & ReadWords, shown: Readonly<Record<string, string>>, more?: boolean): Operation;
-  /** A write without output has an unknown outcome. */
+  /** A write without `output` has an unknown outcome. */
   put(key: string, value: string, output?: Output): Operation;
   append(key: string, value: string, output?: Output): Operation;
   increment(key: string, by: number, output?: Output): Operation;
@@ -59,7 +63,7 @@ export function by(client: number, call: number, end = Number.POSITIVE_INFINITY)
   };
 }
 
-/** The same operation, but its caller was told that it was not applied. */
+/** Returns a copy of `op` that failed as not applied at time `end`. */
 export function refused(op: Operation, end: number): Operation {
   return { ...op, outcome: 'not-applied', return: end };
 }
@@ -70,7 +74,7 @@ export function seenOf(shown: Shown): Seen | null {
   return { ...(value === '' ? {} : { value }), ...(revision === undefined ? {} : { revision: Number(revision) }) };
 }
 
-/** The same history as clients would tell it that never look at revisions. */
+/** Returns the history as it would be recorded by clients that ignore revisions. */
 export function withoutRevisions(history: readonly Operation[]): Operation[] {
   return history.map((op) => {
     if (typeof op.outcome === 'string') return op;

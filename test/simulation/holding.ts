@@ -5,35 +5,39 @@ import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';
 import type { Replica } from './replica.js';
 
-/** What one node has of one group: its replica there, and what its disk should hold of it. */
+/** The simulator's view of one replica: its live Raft state, and a model of what its disk should contain. */
 export class Holding {
   readonly node: Replica;
   readonly group: number;
-  /** What the disk should hold. */
+  /** The expected contents of the disk. */
   image = new DiskImage();
-  /** What a disk held that was taken away: promises that were true when they were made. */
+  /**
+   * The disk's contents before a wipe, rollback or bit rot. The votes and acknowledgements in it were valid when sent.
+   */
   lost: DiskImage | null = null;
-  /** Its replica was told to go: it says nothing more. */
+  /** Whether the replica's removal has started. It must not send or write anything from then on. */
   isGone = false;
-  /** That is on disk: it never comes back. */
+  /** Whether the removal is durable. The replica must never reappear from then on. */
   hasLeft = false;
   readonly #id: ReplicaId;
   #host: object | null = null;
   #core: Group<Pending> | null = null;
 
-  /** @param id - of the replica; of the first group it is that of the node, which may still be told it */
+  /**
+   * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
+   */
   constructor(node: Replica, group: number, id: ReplicaId) {
     this.node = node;
     this.group = group;
     this.#id = id;
   }
 
-  /** Within the group: nobody else ever has it there. */
+  /** The replica id, which is never reused within the group. */
   get id(): ReplicaId {
     return this.#id === 0 ? this.node.id : this.#id;
   }
 
-  /** The group in the process that runs; null: the node is down, has failed, or has not begun with it yet. */
+  /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
   get core(): Group<Pending> | null {
     const { host } = this.node;
     if (host === null || this.isGone) return null;

@@ -7,27 +7,31 @@ import { DiskImage, type Head, type Recovered, type Submission } from './disk-im
 import { Holding } from './holding.js';
 import type { Replica } from './replica.js';
 
-/** Where a group comes from: entry `index` of its parent's log. */
+/** The split that created a group: entry `index` of the parent's log. */
 export type Origin = Pick<GroupBirth, 'parent' | 'index' | 'term'>;
 
-/** Somebody who wants to know of groups; all of it may be left out. */
+/** Receives events about a node's replicas. All methods are optional. */
 export interface HoldingsWatch {
-  /** A replica of a group is here that was not. @param origin - what is known of its group's; null: it came from another node */
+  /**
+   * Called when a replica first appears on a node.
+   *
+   * @param origin - The split that created it, or null if it was not created by a local split.
+   */
   came?(holding: Holding, origin: Origin | null): void;
-  /** A split that was applied here has made it. */
+  /** Called when the node has applied the split that creates this replica. */
   born?(holding: Holding, birth: GroupBirth): void;
   started?(holding: Holding, recovered: Recovered | null): void;
-  submitted?(holding: Holding, submission: Submission): void;
-  /** The entries of a group up to this one, as some disk has had them. */
+  onSubmit?(holding: Holding, submission: Submission): void;
+  /** Returns the group's entries up to the given one, from any disk that has had them. */
   history?(group: number, index: number, term: number): readonly Head[];
 }
 
-/** Copies of what there was of each group. */
+/** The saved state of each replica, for rolling back a data directory. */
 type Copies = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isGone: boolean])[];
 
-/** What one node has of each group, from what its storage is told and tells. */
+/** Tracks the replicas of one node by observing the calls to its storage and their results. */
 export class Holdings {
-  /** All nodes belong to the first group. */
+  /** The replica of the meta group, which every node has. */
   readonly first: Holding;
   readonly #node: Replica;
   readonly #watch: HoldingsWatch;
@@ -48,14 +52,14 @@ export class Holdings {
     return this.#all.get(group);
   }
 
-  // ---- its folder is opened
+  // ---- Startup
 
-  /** @param isRotten - bits of it have changed since */
+  /** @param foundBitRot - Whether recovery has detected injected bit rot. */
   opened(groups: readonly GroupRecovery[], isRotten: boolean): void {
     for (const found of groups) {
       const holding = this.#all.get(found.group) ?? this.#found(found);
       if (holding === null) continue;
-      holding.isGone = false; // the power failed before its removal was on disk
+      holding.isGone = false; // the node crashed before the removal was durable
       if (found.damaged !== undefined && isRotten) {
         holding.lost = holding.image;
         holding.image = holding.lost.beginning(found);
@@ -69,7 +73,7 @@ export class Holdings {
     }
   }
 
-  /** A split has made it, of which nobody was told before the power failed. */
+  /** Tracks a split child that recovery found, but that the storage had not reported before the crash. */
   #found({ group, conf, compactedIndex: index, compactedTerm: term }: GroupRecovery): Holding | null {
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
@@ -87,35 +91,35 @@ export class Holdings {
     return holding;
   }
 
-  // ---- its storage works
+  // ---- Storage events
 
   born(birth: GroupBirth): void {
     const { group, parent, index, conf } = birth;
     const id = replicaAt(decodeGroupConf(conf), this.#node.id);
-    if (id === 0) return; // it came to the old group later: what is here of the new one goes
+    if (id === 0) return; // this node joined the parent later and is not a member of the child
     const before = this.#all.get(group);
     const holding = before?.id === id ? before : this.#add(group, id, birth);
     holding.image.begin(this.#all.get(parent)?.image.log.slice(0, index) ?? []);
     this.#watch.born?.(holding, birth);
   }
 
-  /** The members of a group are noted: perhaps before anything else of it is here. */
+  /** Called when a group's configuration is saved, which may be the first write of a new replica. */
   noted(group: number, conf: Uint8Array): void {
     const id = replicaAt(decodeGroupConf(conf), this.#node.id);
     const known = this.#all.get(group);
-    // One whose power failed before it had anything may never be called again, but another one after it.
+    // A replica that crashed before it stored any entry may be superseded by one with a higher id.
     if (id !== 0 && (known === undefined || (known.id < id && known.image.log.length === 0)))
       this.#add(group, id, null);
   }
 
-  submitted(group: number, submission: Submission): void {
+  onSubmit(group: number, submission: Submission): void {
     const holding = this.#all.get(group);
     if (holding === undefined) return;
     holding.image.submit(submission);
-    this.#watch.submitted?.(holding, submission);
+    this.#watch.onSubmit?.(holding, submission);
   }
 
-  /** Everything up to this ticket is durable, and terms and votes up to `votes`. */
+  /** Marks submissions durable up to `walSequence`, and their terms and votes up to `voteSequence`. */
   durable(ticket: number, votes: number): void {
     for (const { image } of this.#all.values()) image.confirm(ticket, votes);
   }
@@ -143,13 +147,13 @@ export class Holdings {
     this.#all.delete(group);
   }
 
-  // ---- its disk is exchanged
+  // ---- Disk replacement
 
   copy(): Copies {
     return [...this.#all.values()].map(({ group, id, image, isGone }) => [group, id, image.copy(), isGone]);
   }
 
-  /** The disk is another one now, which holds this. What the old one held was promised all the same. */
+  /** Switches to a disk with the `saved` contents. The old images are kept, because peers may have relied on them. */
   replace(copies: Copies): void {
     for (const holding of this.#all.values()) {
       holding.lost = holding.image;
@@ -163,11 +167,11 @@ export class Holdings {
       const holding = known?.id === id ? known : this.#add(group, id, null);
       this.#all.set(group, holding);
       holding.image = image;
-      holding.isGone = isGone; // or it was going: the folder will tell
+      holding.isGone = isGone; // recovery shows whether the removal was durable
     }
   }
 
-  /** The others have given everything back. */
+  /** Discards the lost images once log repair has finished. */
   repaired(): void {
     for (const holding of this.#all.values()) holding.lost = null;
   }

@@ -1,4 +1,5 @@
-// A client that speaks HTTP as people's programs do: to any replica, and the same write again, under its key, until it is answered.
+// Simulates an application that uses the HTTP API. It sends to any node, and retries writes with the same idempotency
+// key.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
@@ -13,17 +14,17 @@ export interface HttpClientOptions {
   readonly network: ClientNetwork;
   readonly chance: Chance;
   readonly addresses: readonly string[];
-  /** Of a call, with all its attempts. */
+  /** The timeout of a call, including its retries. */
   readonly timeoutMs: number;
 }
 
 const PAUSE_MS = 20;
-/** Longer than most answers take, and shorter than an election. */
+/** Longer than most responses take, and shorter than an election. */
 const ATTEMPT_MS = 250;
 
 export class HttpClient {
   readonly #o: HttpClientOptions;
-  /** Free sessions: each takes one write at a time. */
+  /** Sessions that are not in use. A session carries one write at a time. */
   readonly #sessions: Session[] = [];
   #address: string;
 
@@ -32,10 +33,10 @@ export class HttpClient {
     this.#address = options.chance.pick(options.addresses);
   }
 
-  /** @throws EraftError (rejects) with the outcome of all attempts together */
+  /** Makes one call. Rejects with an `EraftError` whose outcome accounts for all attempts. */
   async call(input: Input): Promise<Output> {
     const request = requestOf(input);
-    if (request === null) throw new Error(`HTTP has no ${input.op}`);
+    if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
     const until = this.#o.clock.now() + this.#o.timeoutMs;
     if (input.op === 'get' || input.op === 'scan')
       return outputOf(input, await this.#insist(request, until, isBackup(input) ? this.#o.timeoutMs : ATTEMPT_MS));
@@ -43,7 +44,7 @@ export class HttpClient {
     const headers = { ...request.headers, 'idempotency-key': `${session.name}-${session.next}` };
     const output = outputOf(input, await this.#insist({ ...request, headers }, until));
     session.next++;
-    this.#sessions.push(session); // one with a write in doubt is not used again
+    this.#sessions.push(session); // not reached on failure, so that session is never reused
     return output;
   }
 
@@ -55,11 +56,11 @@ export class HttpClient {
       const { idempotencyKey } = JSON.parse(body.toString()) as { idempotencyKey: string };
       return { name: idempotencyKey.slice(0, idempotencyKey.lastIndexOf('-')), next: 1 };
     } catch (cause) {
-      throw new EraftError('ERAFT_UNAVAILABLE', 'no session was opened', { cause });
+      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot open a session', { cause });
     }
   }
 
-  /** Until there is an answer that more attempts would not change. */
+  /** Retries the request on random nodes until the response is final or the deadline passes. */
   async #insist(request: HttpRequest, until: number, attemptMs = ATTEMPT_MS): Promise<HttpResponse> {
     const { clock, chance, addresses } = this.#o;
     for (let doubt = false; ; ) {
@@ -69,7 +70,7 @@ export class HttpClient {
       doubt ||= left > 0 && (response === null || !response.body.includes('"not-applied"'));
       if (clock.now() >= until) {
         const code = doubt ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE';
-        throw new EraftError(code, response?.body.toString() ?? 'not answered in time');
+        throw new EraftError(code, response?.body.toString() ?? 'the request timed out');
       }
       this.#address = chance.pick(addresses);
       await new Promise<void>((resolve) => clock.after(PAUSE_MS * (1 + chance.next()), resolve));

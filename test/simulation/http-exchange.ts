@@ -1,4 +1,4 @@
-// One HTTP request on a connection of its own, and what comes back.
+// One simulated HTTP request and its response, on a dedicated connection.
 import { EraftError } from '../../ts/base/errors.js';
 import type { FrontRequest, FrontResponse, ResponseHeaders } from '../../ts/server/fronts/front.js';
 import type { Replica } from './replica.js';
@@ -12,20 +12,20 @@ export interface HttpRequest {
   readonly body: string;
 }
 
-/** Whole. */
+/** A complete response. */
 export interface HttpResponse {
   readonly status: number;
   readonly headers: ResponseHeaders;
   readonly body: Buffer;
 }
 
-/** What an exchange needs of the network that it is on. */
+/** The part of the client network that an exchange uses. */
 export interface HttpPlace {
   serve(replica: Replica, request: FrontRequest, response: FrontResponse): void;
-  /** These bytes have arrived. */
+  /** Adds delivered bytes to the trace. */
   note(from: number, to: number, bytes: Uint8Array): void;
   forget(wire: Wire): void;
-  /** Promises may have been settled. */
+  /** Called when a promise may have settled. */
   onSettle(): void;
 }
 
@@ -51,7 +51,7 @@ export class HttpExchange extends Wire {
     });
   }
 
-  /** The client waits no longer. */
+  /** Aborts the request from the client's side. */
   abandon(): void {
     if (this.over) return;
     this.over = true;
@@ -97,12 +97,12 @@ class Request implements FrontRequest {
 
   async body(bytesMax: number): Promise<Uint8Array> {
     const bytes = Buffer.from(this.#request.body);
-    if (bytes.length > bytesMax) throw new EraftError('ERAFT_FRAME_TOO_LARGE', `a body of ${bytes.length} bytes`);
+    if (bytes.length > bytesMax) throw new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body has ${bytes.length} bytes; the limit is ${bytesMax}`);
     return bytes;
   }
 }
 
-/** Gathers what is written, and lets it go as a whole: nobody reads a part. */
+/** Buffers the body, and delivers the response as a whole when it ends. */
 class Response implements FrontResponse {
   aborted = false;
   started = false;

@@ -1,11 +1,11 @@
-// What callers ask, as HTTP requests, and what its answers say (docs/http.md).
+// Translates between workload operations and the HTTP API (docs/http.md).
 import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
 import { entriesOf } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
 import type { Change, Condition, Input, Output, Seen } from './linearizability/history.js';
 import { isOfWorkload } from './workload.js';
 
-/** null: HTTP has no such request. */
+/** Returns the request for an operation, or null if the HTTP API cannot express it. */
 export function requestOf(input: Input): HttpRequest | null {
   switch (input.op) {
     case 'get':
@@ -31,7 +31,7 @@ export function requestOf(input: Input): HttpRequest | null {
   }
 }
 
-/** More keys than HTTP tells of in one answer: only a backup does. */
+/** A get of more keys than this is sent as a backup request, since HTTP has no other way to read them together. */
 const KEYS_MANY = 8;
 
 export function isBackup(input: Input): boolean {
@@ -75,7 +75,7 @@ interface Told {
   readonly failed?: readonly { readonly index: number; readonly current: Seen | null }[];
 }
 
-/** @throws EraftError what the answer says went wrong */
+/** Returns the operation's output. Throws an `EraftError` if the response reports an error. */
 export function outputOf(input: Input, { status, headers, body }: HttpResponse): Output {
   if (input.op === 'get' && status === 404) return { entries: [null] };
   if (input.op === 'get' && status === 200 && isBackup(input)) {

@@ -1,4 +1,4 @@
-// Histories that no store can have answered, and the test that each of them is rejected, for the right reason.
+// Helpers for tests which check that an illegal history is rejected for the right reason.
 import assert from 'node:assert/strict';
 import { describe as suite, test } from 'node:test';
 import type { AssertGolden } from '../support/golden.js';
@@ -9,7 +9,7 @@ export interface Illegal {
   readonly name: string;
   readonly history: readonly Operation[];
   readonly options?: CheckOptions;
-  /** Legal for who never looks at a revision. */
+  /** Whether the history becomes legal when its revisions are removed. */
   readonly byRevisionAlone?: true;
 }
 
@@ -22,9 +22,9 @@ const seen = (text: string): object => ({ value: text.split('@')[0], revision: N
 export const failed = (text: Shown): object => ({ failed: [{ index: 0, current: text === null ? null : seen(text) }] });
 
 interface RejectedOptions {
-  /** The histories are illegal even to clients that never look at a revision. */
+  /** Whether the histories must also be rejected when their revisions are removed. */
   readonly blind: boolean;
-  /** Compares each finding with the golden file of the calling test. */
+  /** Compares each violation message with the golden file of the calling test. */
   readonly assertGolden: AssertGolden;
 }
 

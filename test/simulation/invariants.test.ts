@@ -1,4 +1,5 @@
-// Each invariant is told something that it must not accept, and something like it that it must.
+// Each case feeds an invariant legal events and then an illegal one. Its name is a pattern that the violation must
+// match.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
@@ -31,14 +32,14 @@ interface Answers {
 
 const ALL = new Configuration({ voters: [1, 2, 3], outgoing: [], learners: [] });
 
-/** A replica that is what it is told to be, on a node of its own. */
+/** A replica on its own node, whose state the test sets directly. */
 class Fake {
   readonly id: number;
   readonly group = 1;
   readonly isGone = false;
   image = new DiskImage();
   lost: DiskImage | null = null;
-  /** What its core has to say of reads. */
+  /** The reads that its Raft core reports as ready. */
   reads: { readonly context: number; readonly index: number }[] = [];
   readonly raft: Raft & Answers = {
     role: 'follower',
@@ -90,11 +91,11 @@ class Stage {
 
   fake(id: number): Fake {
     const found = this.fakes[id - 1];
-    if (found === undefined) throw new Error(`no fake ${id}`);
+    if (found === undefined) throw new Error(`no fake replica has id ${id}`);
     return found;
   }
 
-  /** Entries `index/term` reach the disks of `ids`; durable unless told otherwise. */
+  /** Writes entries, given as `index/term[/crc]`, to the disks of the replicas `ids`. */
   write(
     ids: readonly number[],
     entries: readonly string[],
@@ -106,7 +107,7 @@ class Stage {
       const { image, raft, holding } = this.fake(id);
       const submission = { ticket: ++this.#ticket, hard, heads: entries.map(headOf), batches };
       image.submit(submission);
-      this.watch.submitted(holding, submission);
+      this.watch.onSubmit(holding, submission);
       if (durable) image.confirm(this.#ticket, this.#ticket);
       raft.lastIndex = image.log.length;
     }
@@ -120,7 +121,7 @@ class Stage {
     this.watch.check();
   }
 
-  /** Batch 7/1 is sent as this request of a connection. */
+  /** Sends batch 1 of session 7 on a connection, with the given request id. */
   ask(connection: object, request: number): void {
     const frame = emptyWriteFrame(0, 0);
     stampSession(frame, { id: 7, secret: new Uint8Array(8) }, 1, 0);
@@ -140,7 +141,7 @@ class Stage {
   }
 }
 
-/** What recovery found on a disk that ends with entry `lastIndex` of term 1. */
+/** Returns the recovered state of a log that ends with entry `lastIndex` of term 1. */
 function recoveredUpTo(lastIndex: number): Recovered {
   const termRuns = Float64Array.of(1, 1);
   return { term: 0, vote: 0, commit: 0, lastIndex, termRuns, compactedIndex: 0, compactedTerm: 0 };
@@ -203,22 +204,22 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
     s.set(2, { role: 'leader', term: 2 });
     s.set(3, { role: 'leader', term: 3 });
   },
-  'LogMatching: 2 writes another': (s) => {
+  'LogMatching: replica 2 writes a different': (s) => {
     s.write([1], ['1/1', '2/1']);
     s.write([2], ['1/1', '2/1/8']);
     s.watch.check();
   },
-  'LogMatching: 1 writes 1/2': (s) => {
+  'LogMatching: replica 1 writes entry 2 of term 1': (s) => {
     s.write([1], ['1/2', '2/1']);
     s.watch.check();
   },
-  'NoTruncationOfCommitted: 3 writes': (s) => {
+  'NoTruncationOfCommitted: replica 3 overwrites': (s) => {
     s.write([1, 2, 3], ['1/1']);
     s.set(1, { commit: 1 });
     s.write([3], ['1/2']);
     s.watch.check();
   },
-  'NoTruncationOfCommitted: 1 cuts off': (s) => {
+  'NoTruncationOfCommitted: replica 1 truncates': (s) => {
     s.write([1, 2, 3], ['1/1', '2/1']);
     s.set(1, { commit: 2 });
     s.write([1], ['1/1']);
@@ -232,7 +233,7 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
     s.write([1, 2], ['3/2']);
     s.set(1, { commit: 3 });
   },
-  'StateMachineSafety: 1 applies 3, which is not committed': (s) => {
+  'StateMachineSafety: replica 1 applies entry 3, which is not committed': (s) => {
     s.write([1, 2], ['1/1', '2/1']);
     s.set(1, { commit: 1 }, 1);
     s.set(1, { commit: 2, lastIndex: 2 }, 2);
@@ -257,42 +258,42 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
     s.set(1, { commit: 2, firstIndex: 2 }, 1);
     s.set(1, { firstIndex: 3 }, 1);
   },
-  'OneVote: vote of 1': (s) => {
+  'OneVote: replica 1 sends vote': (s) => {
     s.write([1], [], false, { term: 2, vote: 1, commit: 0 });
     s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
     s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
   },
-  'OneVote: 1 votes for 2 and 3': (s) => {
+  'OneVote: replica 1 votes for both 2 and 3': (s) => {
     s.write([1], [], true, { term: 2, vote: 2, commit: 0 });
     s.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
     s.fake(1).image.durableHard = { term: 2, vote: 3, commit: 0 };
     s.send({ type: 'voteReply', from: 1, to: 3, term: 2, granted: true });
   },
-  'PromisesKept: appendReply of 2': (s) => {
+  'PromisesKept: appendReply from 2': (s) => {
     s.write([2], ['1/1'], true, { term: 1, vote: 1, commit: 0 });
     s.send({ ...reply, from: 2, to: 1, term: 1, index: 1 });
     s.write([2], ['2/1'], false);
     s.send({ ...reply, from: 2, to: 1, term: 1, index: 2 });
   },
-  'PromisesKept: appendReply of 3 to 1 in term 2 promises 1, of term 1': (s) => {
+  'PromisesKept: appendReply from 3 to 1 in term 2 acknowledges entry 1 of term 1': (s) => {
     s.write([1], ['1/2'], true, { term: 2, vote: 1, commit: 0 });
     s.write([3], ['1/1'], true, { term: 2, vote: 1, commit: 0 });
     s.set(1, { role: 'leader', term: 2 });
     s.send({ ...reply, from: 3, to: 1, term: 2, index: 1 });
   },
-  'EmptiedStaysOut: vote of 1': (s) => {
+  'EmptiedStaysOut: replica 1 sends vote': (s) => {
     s.write([1], [], true, { term: 2, vote: 1, commit: 0 });
     s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
     s.fake(1).node.emptied = true;
     s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
   },
-  'OldCopyNoticed: voteReply of 1 to 2': (s) => {
+  'OldCopyNoticed: replica 1 sends voteReply to 2': (s) => {
     s.fake(1).node.unaware = true;
     s.write([1], [], true, { term: 2, vote: 2, commit: 0 });
     s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
     s.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
   },
-  'ReadsCurrent: 1 answers a read from 1, and 2 was committed': (s) => {
+  'ReadsCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (s) => {
     const { raft } = s.fake(1);
     s.write([1, 2], ['1/1', '2/1']);
     s.set(1, { commit: 1 });
@@ -306,15 +307,15 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
     raft.ready();
     s.watch.check();
   },
-  'RefusalsKept: batch 1/7/1 was refused with ERAFT_UNAVAILABLE': (s) => {
+  'RefusalsKept: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (s) => {
     const connections = [{}, {}] as const;
     s.ask(connections[0], 1);
     s.write([1], ['1/1'], true, null, ['7/1']);
     s.refuse(connections[0], 1, 'ERAFT_OUTCOME_UNKNOWN');
     s.ask(connections[1], 1);
-    s.refuse(connections[1], 1, 'ERAFT_UNAVAILABLE'); // one of two copies
+    s.refuse(connections[1], 1, 'ERAFT_UNAVAILABLE'); // not checked: the batch was sent more than once
     s.ask(connections[0], 1);
-    s.refuse(connections[0], 1, 'ERAFT_UNAVAILABLE'); // one of two copies
+    s.refuse(connections[0], 1, 'ERAFT_UNAVAILABLE');
     const other = new Stage();
     other.ask(connections[0], 1);
     other.refuse(connections[0], 1, 'ERAFT_UNAVAILABLE');
@@ -332,7 +333,7 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
       s.set(id, {});
     }
   },
-  'AnsweredAsAsked: a client is answered 2': (s) => {
+  'AnsweredAsAsked: a client receives a response to request 2': (s) => {
     const connections = [{}, {}] as const;
     s.ask(connections[0], 1);
     s.ask(connections[1], 2);
@@ -348,7 +349,7 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
 };
 
 for (const [name, play] of Object.entries(CASES)) {
-  test(`${name} is found`, () => {
+  test(`the checker detects a violation of ${name}`, () => {
     const stage = new Stage();
     assert.throws(() => play(stage), new RegExp(name));
   });

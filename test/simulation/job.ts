@@ -1,4 +1,4 @@
-// A process that runs one seed after the other, as another process tells it to.
+// A worker process that runs the seeds which its parent (jobs.ts) sends to it.
 import { drawOptions, override } from './options.js';
 import { runSeed } from './run-seed.js';
 

@@ -1,19 +1,22 @@
-// Many seeds, over several processes: one that dies takes one seed with it, and that is a finding.
+// Runs many seeds in parallel worker processes. If a worker dies, its current seed is reported as failed.
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { describeOptions, drawOptions, override } from './options.js';
 import { type Result, replayOf } from './run-seed.js';
 
 const JOB = fileURLToPath(new URL('./job.js', import.meta.url));
-/** Only for code that loops without returning to the simulator. A run is bounded by its events: see pace.ts. */
+/** Catches only code that loops without returning to the simulator. time-stepper.ts limits the number of events in a run. */
 const WATCHDOG_MS = 15 * 60_000;
-/** A run makes little that lives longer than a moment; and each processor has a run of its own to work at. */
+/**
+ * Most objects are short-lived, so the young generation is large. GC is single-threaded because every core has a
+ * worker.
+ */
 const NODE_OPTIONS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
 
 export interface JobsOptions {
   readonly jobs: number;
   readonly settings: readonly string[];
-  /** null: no more. */
+  /** Returns the next seed, or null if there are no more. */
   readonly next: () => number | null;
   readonly onResult: (result: Result) => void;
 }
@@ -44,12 +47,12 @@ function ask(child: ChildProcess, seed: number, settings: readonly string[]): Pr
       resolve(result);
     };
     const timer = setTimeout(
-      () => settle(dead(seed, settings, `Watchdog: no verdict within ${WATCHDOG_MS} ms`)),
+      () => settle(dead(seed, settings, `Watchdog: the run did not finish within ${WATCHDOG_MS} ms`)),
       WATCHDOG_MS,
     );
     child.on('message', (result) => settle(result as Result));
     child.on('exit', (code, signal) =>
-      settle(dead(seed, settings, `Process: the process ended with ${signal ?? code}`)),
+      settle(dead(seed, settings, `Process: the worker exited with ${signal ?? code}`)),
     );
     child.send({ seed, settings });
   });

@@ -1,4 +1,4 @@
-// Which keys a group has lent and borrowed, by its log: said once more, in other words than the engine's (docs/log-format.md).
+// An independent model of a group's transaction locks, computed from its log. See docs/log-format.md.
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
@@ -10,7 +10,7 @@ const PARCEL_HEAD_BYTES = 28;
 const ITEM_HEAD_BYTES = 24;
 const NEVER_HELD_UP: readonly number[] = [COMMAND.expire, COMMAND.keep, COMMAND.return];
 
-/** Where a batch stands in its log. */
+/** The group's state at a batch's position in the log. */
 export interface Place {
   readonly group: number;
   readonly scope: Scope;
@@ -21,19 +21,22 @@ export function isWide({ flags }: DecodedCommand): boolean {
   return (flags & COMMAND_FLAG.wide) !== 0;
 }
 
-/** Names and keys are hexadecimal digits. All loans of a run fit one parcel. */
+/**
+ * Tracks the keys that a group has locked as a participant or imported as a coordinator. Lock ids and keys are hex
+ * strings. Assumes that no read set or write set is divided into several parts.
+ */
 export class Ledger {
   readonly #group: number;
   readonly #lent: Map<string, readonly string[]>;
   readonly #borrowed = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
 
-  /** @param parent - at the split: what is lent stays so */
+  /** @param parent - The parent's model at the split. The child inherits its locks. */
   constructor(group: number, parent?: Ledger) {
     this.#group = group;
     this.#lent = new Map(parent === undefined ? [] : parent.#lent);
   }
 
-  /** Does the group have all that the command names? */
+  /** Returns whether all keys of the command are in the group's range and unlocked, or are imported. */
   has(command: DecodedCommand, isOfWide: boolean, { scope, term }: Place): boolean {
     if (command.key.length === 0) return true;
     const [{ kind }, key] = [command, hex(command.key)];
@@ -46,7 +49,7 @@ export class Ledger {
     return NEVER_HELD_UP.includes(kind) || !this.#lentKeys.includes(key);
   }
 
-  /** A command of a batch that is applied. False: it does nothing. */
+  /** Applies one command of an accepted batch. Returns false if the command has no effect. */
   take({ kind, key, value, number }: DecodedCommand, revision: number, { scope, term }: Place): boolean {
     const name = (): string => hex(value.subarray(0, NAME_BYTES));
     if (kind === COMMAND.lend) {

@@ -1,4 +1,5 @@
-// What the checker must not blame: doubt, overlap, age that was asked for. And what it does with long histories.
+// Histories that the checker must accept (unknown outcomes, concurrency, stale reads), and its cost on long histories.
+// An "unknown write" is one whose outcome the client never learned.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by, refused, withoutRevisions } from './history-makers.js';
@@ -19,14 +20,14 @@ const BOTH = [
 ];
 
 const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; readonly options?: CheckOptions }>> = {
-  'nothing at all': { history: [] },
-  'a write in doubt that never happened': {
+  'an empty history': { history: [] },
+  'an unknown write that was not applied': {
     history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'a@1'), by(3, 90, 91).get('k', 'a@1')],
   },
-  'a write in doubt that happened': {
+  'an unknown write that was applied': {
     history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 90, 91).get('k', 'x@2')],
   },
-  'a write in doubt that happened late, between other writes': {
+  'an unknown write that was applied late, between other writes': {
     history: [
       A,
       by(2, 2).put('k', 'x'),
@@ -35,43 +36,43 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(1, 7, 8).put('k', 'c', ok(7)),
     ],
   },
-  'a write in doubt that was written over unseen': {
+  'an unknown write that was overwritten before any read': {
     history: [A, by(2, 2).put('k', 'x'), by(1, 3, 4).put('k', 'b', ok(9)), by(3, 5, 6).get('k', 'b@9')],
   },
-  'equal writes in doubt, of which some happened': {
+  'identical unknown writes, of which some were applied': {
     history: [
       ...[1, 2, 3, 4].map((client) => by(client, client).increment('n', 1)),
       by(5, 6, 7).get('n', '2'),
       by(5, 8, 9).get('n', '3'),
     ],
   },
-  'a transaction in doubt that happened': {
+  'an unknown transaction that was applied': {
     history: [by(3, 2).transact([], BOTH), by(2, 3, 4).get('x', null), by(2, 5, 6).getMany({ x: '2@4', y: '2@4' })],
   },
-  'a transaction in doubt whose condition failed': {
+  'an unknown transaction whose condition failed': {
     history: [
       A,
       by(3, 2).transact([{ key: 'k', exists: false }], [{ put: 'k', value: 'b' }]),
       by(2, 5, 6).get('k', 'a@1'),
     ],
   },
-  'a deleteRange in doubt': {
+  'an unknown deleteRange': {
     history: [A, by(3, 2).deleteRange({ first: 'a' }), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', null)],
   },
-  'a write in doubt that only a condition showed': {
+  'an unknown write that only a condition reveals': {
     history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).compareAndSwap({ key: 'k', value: 'x' }, 'c', ok(5))],
   },
-  'a write in doubt that only a count showed': {
+  'an unknown write that only a deleteRange count reveals': {
     history: [by(2, 2).put('k', 'x'), by(3, 3, 4).deleteRange({}, { revision: 5, count: 1 })],
   },
-  'a write in doubt that only a length showed': {
+  'an unknown write that only an append length reveals': {
     history: [
       by(2, 2).append('k', 'x;'),
       by(3, 3, 4).append('k', 'c;', { revision: 5, length: 4 }),
       by(3, 5, 6).delete('k', ok(6)),
     ],
   },
-  'a write in doubt that let a limited deleteRange pass by': {
+  'an unknown write whose key uses up the limit of a deleteRange': {
     history: [
       by(1, 0, 1).put('pb', '1', ok(1)),
       by(2, 2).put('pa', 'x'),
@@ -79,7 +80,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(3, 5, 6).get('pb', '1@1'),
     ],
   },
-  'two ways to one state, of which the second goes on': {
+  'two orders that reach the same state, of which only the second can be extended': {
     history: [
       by(1, 0, 10).put('k', 'x', {}),
       by(2, 0, 9).compareAndSwap({ key: 'k', exists: false }, 'x', {}),
@@ -87,17 +88,17 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(4, 0, 11).put('k', 'y', {}),
     ],
   },
-  'two writes in doubt that one read shows': {
+  'two unknown writes that one read reveals': {
     history: [by(1, 0).put('x', '1'), by(2, 0).put('y', '2'), by(3, 1, 2).getMany({ x: '1', y: '2' })],
   },
-  'four writes in doubt that one count shows': {
+  'four unknown writes that one deleteRange count reveals': {
     history: [
       ...['a', 'b', 'c', 'd'].map((key, client) => by(client, 0).put(key, '1')),
       by(9, 1, 2).scan({}, {}),
       by(9, 3, 4).deleteRange({}, { count: 4 }),
     ],
   },
-  'writes in doubt of which one made the other possible': {
+  'an unknown write that satisfies the condition of another': {
     history: [
       by(1, 0).compareAndSwap({ key: 'x', exists: true }, '2'),
       by(2, 0).put('x', '1'),
@@ -105,7 +106,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(3, 3, 4).get('x', '2'),
     ],
   },
-  'writes in doubt that do the same once, of which the right one must be kept for later': {
+  'two unknown writes with the same effect, of which a specific one is needed later': {
     history: [
       A,
       by(2, 2).put('k', '2'),
@@ -115,15 +116,15 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(4, 8, 9).get('k', '2'),
     ],
   },
-  'a refused write, unseen': { history: [A, refused(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')] },
-  'a read that failed': { history: [A, { ...by(3, 4).get('k', 'zzz'), outcome: 'unknown' }] },
-  'overlapping writes in either order': {
+  'a rejected write that no read observes': { history: [A, refused(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')] },
+  'a failed read': { history: [A, { ...by(3, 4).get('k', 'zzz'), outcome: 'unknown' }] },
+  'concurrent writes that take effect in either order': {
     history: [by(1, 0, 9).put('k', 'a', ok(2)), by(2, 0, 9).put('k', 'b', ok(1)), by(3, 10, 11).get('k', 'a@2')],
   },
-  'a read beside a write, before or after it': {
+  'reads that are ordered before and after a concurrent write': {
     history: [A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', 'b@2')],
   },
-  'operations that touch overlap': { history: [by(1, 0, 5).put('k', 'a', ok(1)), by(2, 5, 6).get('k', null)] },
+  'a call at the time of another return, which counts as concurrent': { history: [by(1, 0, 5).put('k', 'a', ok(1)), by(2, 5, 6).get('k', null)] },
   'gaps in the revisions': {
     history: [by(1, 0, 1).put('k', 'a', ok(100)), by(1, 2, 3).put('k', 'b', ok(7_000)), by(2, 4, 5).get('k', 'b@7000')],
   },
@@ -135,26 +136,26 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(3, 3, 4).getMany({ x: '2@2', y: null }),
     ],
   },
-  'a page that ends early': {
+  'a scan page that ends before its range does': {
     history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: 'a@1' }, true)],
   },
-  'a scan that shows keys alone': {
+  'a scan that returns only keys': {
     history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: '', l: '' })],
   },
-  'a scan to its limit': {
+  'a scan that stops at its limit': {
     history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({ limit: 1, reverse: true }, { l: 'b@2' })],
   },
-  'keys in the order of their bytes': {
+  'keys in UTF-8 byte order': {
     history: [
       by(1, 0, 1).put('\u{1f600}', 'a', ok(1)),
       by(1, 2, 3).put('\uff5e', 'b', ok(2)),
       by(2, 4, 5).scan({}, { '\uff5e': 'b@2', '\u{1f600}': 'a@1' }),
     ],
   },
-  'a number that is refused': {
+  'a rejected increment of a non-numeric value': {
     history: [A, by(1, 2, 3).increment('k', 1, { refused: true }), by(2, 4, 5).get('k', 'a@1')],
   },
-  'a stale read of long ago': {
+  'a stale read of an old state': {
     history: [
       A,
       by(1, 2, 3).put('k', 'b', ok(2)),
@@ -162,13 +163,13 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(2, 6, 7).get('k', 'a', { stale: true }),
     ],
   },
-  'a stale read that goes back': {
+  'a stale read that is older than the previous one': {
     history: [A, by(2, 2, 3).get('k', 'a@1', { stale: true }), by(2, 4, 5).get('k', null, { stale: true })],
   },
-  'a stale read of a write in doubt': {
+  'a stale read of an unknown write': {
     history: [A, by(2, 2).put('k', 'x'), by(3, 4, 5).get('k', 'x@9', { stale: true, minRevision: 4 })],
   },
-  'a stale read within its session': {
+  'a stale read that is as new as its session requires': {
     history: [
       A,
       by(2, 2, 3).get('k', 'a@1', { stale: true }),
@@ -188,7 +189,7 @@ for (const [name, { history, options = {} }] of Object.entries(LEGAL)) {
   });
 }
 
-test('a history survives its lines, and a torn last one', () => {
+test('a recorded history parses back unchanged, and a torn last line is ignored', () => {
   const lines: string[] = [];
   const recorder = new HistoryRecorder((line) => lines.push(line));
   const put = recorder.call(1, { op: 'put', key: 'k', value: 'a' }, 10);
@@ -213,7 +214,7 @@ test('a history survives its lines, and a torn last one', () => {
   assert.throws(() => parseHistory('junk\n'), namesFirstLine);
 });
 
-/** Clients that never rest, one key, some answers lost. Every operation happens in the middle of its time. */
+/** Builds a legal history of clients that use one key continuously. Some of the writes have unknown outcomes. */
 function busyHistory(clients: number, count: number, doubtEvery: number): Operation[] {
   const history: Operation[] = [];
   let [value, revision] = ['', 0];
@@ -233,7 +234,7 @@ function busyHistory(clients: number, count: number, doubtEvery: number): Operat
   return history;
 }
 
-test('the work for a long history of one busy key grows with its length', () => {
+test('the number of steps for one hot key is linear in the length of the history', () => {
   const history = busyHistory(8, 5_000, 20);
   const verdict = checkHistory(history);
   assert.ok(verdict.ok, explain(verdict));
@@ -243,7 +244,7 @@ test('the work for a long history of one busy key grows with its length', () => 
   assert.ok(blind.steps < 60 * history.length, `${blind.steps} steps`);
 });
 
-test('one wrong answer in a long history is found', () => {
+test('a single wrong result in a long history is found', () => {
   const history = busyHistory(8, 5_000, 20);
   const at = 4_002;
   const read = history[at];
@@ -257,14 +258,14 @@ test('one wrong answer in a long history is found', () => {
   assert.ok(blind.prefix.length > 2_900);
 });
 
-test('a search that is given up is a failure that says so', () => {
+test('a search that exceeds its step limit fails as unfinished', () => {
   const verdict = checkHistory(busyHistory(8, 1_000, 20), { stepsMax: 500 });
   assert.ok(!verdict.ok);
   assert.equal(verdict.kind, 'unfinished');
   assert.match(verdict.finding, /\b50\d\b.*\bk\b/);
 });
 
-test('many writes in doubt cost no power of two', () => {
+test('many unknown writes do not cause an exponential search', () => {
   const doubts = Array.from({ length: 60 }, (_, i) => by(i, i).put('k', `x${i}`));
   const counts = Array.from({ length: 60 }, (_, i) => by(i, i).increment('n', 1));
   const reads = [by(99, 100, 101).get('k', 'x7'), by(99, 102, 103).get('k', 'x3'), by(99, 104, 105).get('n', '30')];

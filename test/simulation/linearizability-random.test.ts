@@ -1,4 +1,4 @@
-// The checker against one that tries everything, on small random histories: right ones, and right ones with something changed.
+// Compares the checker with an exhaustive search on small random histories: legal ones, and mutations of legal ones.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -23,20 +23,20 @@ type Random = () => number;
 interface Shape {
   readonly keys: readonly string[];
   readonly kinds: readonly Input['op'][];
-  /** Values that are told apart; else there are but two. */
+  /** Whether all written values are unique. If not, only two values are used. */
   readonly unique: boolean;
-  /** Conditions on revisions, too. */
+  /** Whether conditions may compare revisions. */
   readonly byRevision?: boolean;
   readonly operations: number;
-  /** How many writes have an unknown outcome. Default 0.2. */
+  /** The fraction of writes with unknown outcome. Default: 0.2. */
   readonly doubt?: number;
-  /** Each key counts its own revisions. */
+  /** Whether revisions are counted per key. */
   readonly isSharded?: boolean;
 }
 
 function pick<T>(random: Random, list: readonly T[]): T {
   const item = list[Math.floor(random() * list.length)];
-  if (item === undefined) throw new RangeError('an empty list');
+  if (item === undefined) throw new RangeError('cannot pick from an empty list');
   return item;
 }
 
@@ -66,7 +66,10 @@ function randomInput(random: Random, shape: Shape, number: number): Input {
   };
 }
 
-/** What a store answers to overlapping calls, each of which it executes at one moment between call and return. */
+/**
+ * Generates a legal history by executing each of several overlapping calls at a random time between its call and
+ * return.
+ */
 function rightHistory(random: Random, shape: Shape): Operation[] {
   const drafts = Array.from({ length: shape.operations }, (_, i) => {
     const call = random() * 10;
@@ -98,7 +101,7 @@ function rightHistory(random: Random, shape: Shape): Operation[] {
   });
 }
 
-/** Changes an answer, or a time. What comes out may be right all the same. */
+/** Changes the result or the time of one operation. The history may still be legal afterwards. */
 function changed(random: Random, history: readonly Operation[]): Operation[] {
   const answered = history.filter((op) => typeof op.outcome !== 'string');
   if (answered.length === 0) return [...history];
@@ -140,33 +143,33 @@ function changedOutput(random: Random, op: Operation, output: Output, seen: read
 
 const ALL: readonly Input['op'][] = ['get', 'scan', 'put', 'append', 'increment', 'delete', 'deleteRange', 'transact'];
 const SHAPES: Readonly<Record<string, Shape>> = {
-  'puts of one key': { keys: ['k'], kinds: ['get', 'put', 'put'], unique: true, operations: 7 },
-  'puts that look alike': { keys: ['k'], kinds: ['get', 'put', 'put', 'delete'], unique: false, operations: 7 },
-  'appends of one key': { keys: ['k'], kinds: ['get', 'append', 'append', 'put'], unique: true, operations: 7 },
+  'unique puts on one key': { keys: ['k'], kinds: ['get', 'put', 'put'], unique: true, operations: 7 },
+  'puts with repeated values': { keys: ['k'], kinds: ['get', 'put', 'put', 'delete'], unique: false, operations: 7 },
+  'appends to one key': { keys: ['k'], kinds: ['get', 'append', 'append', 'put'], unique: true, operations: 7 },
   increments: { keys: ['k'], kinds: ['get', 'increment', 'increment', 'put'], unique: true, operations: 7 },
-  'transactions of one key': {
+  'transactions on one key': {
     keys: ['k'],
     kinds: ['get', 'transact', 'transact', 'put'],
     unique: true,
     byRevision: true,
     operations: 7,
   },
-  'everything, of two keys': { keys: ['k', 'l'], kinds: ALL, unique: true, operations: 6 },
-  'much doubt, of two keys': {
+  'all operations on two keys': { keys: ['k', 'l'], kinds: ALL, unique: true, operations: 6 },
+  'many unknown writes on two keys': {
     keys: ['k', 'l'],
     kinds: ['get', 'get', 'put', 'put', 'delete', 'append'],
     unique: true,
     doubt: 0.6,
     operations: 7,
   },
-  'much doubt, alike': {
+  'many unknown writes with repeated values': {
     keys: ['k', 'l'],
     kinds: ['get', 'get', 'put', 'deleteRange', 'transact'],
     unique: false,
     doubt: 0.5,
     operations: 7,
   },
-  'everything, alike': { keys: ['k', 'l'], kinds: ALL, unique: false, operations: 6 },
+  'all operations with repeated values': { keys: ['k', 'l'], kinds: ALL, unique: false, operations: 6 },
 };
 const ROUNDS = 400;
 
@@ -178,7 +181,7 @@ for (const [name, shape] of Object.entries(SHAPES)) {
     for (let round = 0; round < ROUNDS; round++) {
       const right = rightHistory(random, shape);
       const told = random() < 0.4 ? right : changed(random, right);
-      // Where conditions name revisions, all are told: else the exhaustive search would have to guess them all.
+      // Keep the revisions if conditions refer to them. Otherwise the exhaustive search would have to guess them all.
       const isBlind = shape.byRevision !== true && random() < 0.5;
       const history = isBlind ? withoutRevisions(told) : told;
       const verdict = checkHistory(history);
@@ -186,8 +189,9 @@ for (const [name, shape] of Object.entries(SHAPES)) {
       counts[expected ? 'legal' : 'illegal']++;
       const story = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
       if (told === right)
-        assert.ok(expected, `a store's own answers are not legal to the exhaustive search: ${story()}`);
-      // Across parts, revisions say less than one order of all would: what is found there is wrong, but not all is found.
+        assert.ok(expected, `the exhaustive search rejects a legal history: ${story()}`);
+      // Across partitions the checker uses revisions only partially. It never rejects a legal history, but may miss an
+      // illegal one.
       const isWhole = shape.keys.length === 1 || isBlind;
       if (verdict.ok !== expected && (isWhole || expected))
         assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${story()}`);
@@ -196,7 +200,7 @@ for (const [name, shape] of Object.entries(SHAPES)) {
   });
 }
 
-test(`over several shards, right histories are legal, and the search leaves out no order; seed ${seed}`, () => {
+test(`the sharded checker accepts legal histories and agrees with an exhaustive search; seed ${seed}`, () => {
   const random = seededRandom(seed);
   const kinds = ['get', 'get', 'put', 'append', 'increment', 'delete', 'transact', 'transact'] as const;
   const story = (history: readonly Operation[]): string => history.map(describe).join('\n');

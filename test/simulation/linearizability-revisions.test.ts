@@ -1,4 +1,4 @@
-// The checker of histories: what only revisions tell, and stale reads, which no search can judge.
+// Tests the checks that use revisions, including those of stale reads, which the search cannot verify.
 
 import { goldenFile } from '../support/golden.js';
 import { by } from './history-makers.js';
@@ -16,7 +16,7 @@ const REVISIONS: readonly Illegal[] = [
     history: [by(1, 0, 1).put('k', 'a', ok(5)), by(1, 2, 3).put('l', 'b', ok(4))],
   },
   {
-    name: 'two writes have one revision',
+    name: 'two writes have the same revision',
     history: [by(1, 0, 9).put('k', 'a', ok(5)), by(2, 0, 9).put('l', 'b', ok(5))],
   },
   {
@@ -33,11 +33,11 @@ const REVISIONS: readonly Illegal[] = [
     ],
   },
   {
-    name: 'a write in doubt is seen with two revisions',
+    name: 'an unknown write is observed with two revisions',
     history: [by(1, 0).put('k', 'x'), by(2, 1, 2).get('k', 'x@3'), by(2, 3, 4).get('k', 'x@4')],
   },
   {
-    name: 'a read lacks a write that is older than what was seen of another key',
+    name: 'a read misses a write that is older than a revision observed on another key',
     history: [
       by(1, 0, 99).put('k', 'a', ok(3)),
       by(2, 0, 99).put('l', 'b', ok(4)),
@@ -46,26 +46,26 @@ const REVISIONS: readonly Illegal[] = [
     ],
   },
   {
-    name: 'a write is older than what was seen before its call',
+    name: 'a write has a smaller revision than one observed before its call',
     history: [by(2, 0, 99).put('l', 'b', ok(4)), by(3, 1, 2).get('l', 'b@4'), by(1, 3, 4).put('k', 'a', ok(3))],
   },
   {
-    name: 'a read is older than the revision that it asked for',
+    name: 'a read is older than its minRevision',
     history: [A, B, by(1, 4, 9).put('k', 'c', ok(3)), by(2, 5, 6).get('k', 'b@2', { minRevision: 3 })],
   },
 ];
 
 const STALE: readonly Illegal[] = [
   {
-    name: 'older than the revision that it asked for',
+    name: 'a read is older than its minRevision',
     history: [A, B, by(2, 4, 5).get('k', 'a@1', { stale: true, minRevision: 2 })],
   },
   {
-    name: 'without revision, older than it asked for',
+    name: 'a value without a revision is older than minRevision',
     history: [A, B, by(2, 4, 5).get('k', 'a', { stale: true, minRevision: 2 })],
   },
   {
-    name: 'of a value that came twice, older than it asked for',
+    name: 'a value that was written twice is older than minRevision',
     history: [
       A,
       B,
@@ -75,23 +75,23 @@ const STALE: readonly Illegal[] = [
     ],
   },
   {
-    name: 'absent, older than it asked for',
+    name: 'a key is absent although it existed at minRevision',
     history: [A, by(2, 4, 5).get('k', null, { stale: true, minRevision: 1 })],
   },
   {
-    name: 'of what nobody wrote',
+    name: 'a read returns a value that was never written',
     history: [A, by(2, 4, 5).get('k', 'x', { stale: true })],
   },
   {
-    name: 'of what was written later',
+    name: 'a read returns a value that is written later',
     history: [by(2, 0, 1).get('k', 'a@1', { stale: true }), by(1, 2, 3).put('k', 'a', ok(1))],
   },
   {
-    name: 'of two moments',
+    name: 'a getMany mixes two points in time',
     history: [XY, XY_AGAIN, by(2, 12, 13).getMany({ x: '2@2', y: '1@1' }, { stale: true })],
   },
   {
-    name: 'a scan that misses a key between two others',
+    name: 'a scan misses a key between two others',
     history: [
       P,
       Q,
@@ -100,12 +100,12 @@ const STALE: readonly Illegal[] = [
     ],
   },
   {
-    name: 'of before what its own client wrote',
+    name: 'a read is older than a write of the same client',
     history: [A, B, by(1, 4, 5).get('k', 'a@1', { stale: true })],
     options: { sessions: true },
   },
   {
-    name: 'of before what its own client read',
+    name: 'a read is older than a previous read of the same client',
     history: [A, B, by(2, 4, 5).get('k', 'b@2', { stale: true }), by(2, 6, 7).get('k', 'a@1', { stale: true })],
     options: { sessions: true },
   },

@@ -1,4 +1,4 @@
-// Histories over several shards: what is right for each key alone may be wrong for all together.
+// Tests the checker for sharded histories, which can be legal for each key but illegal as a whole.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by } from './history-makers.js';
@@ -12,22 +12,22 @@ const both = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
 const TORN = { x: '2@2', y: '1@1' };
 
 const WRONG_TOGETHER: Readonly<Record<string, History>> = {
-  'half a transaction in a getMany': [XY, XY_AGAIN, by(2, 3, 4).getMany(TORN)],
-  'half a transaction in a snapshot scan': [XY, XY_AGAIN, by(2, 3, 4).scan({ snapshot: true }, TORN)],
-  'half a transaction in two gets': [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
-  'half a transaction that was never answered': [XY, by(1, 2).transact([], both('2')), by(2, 3, 4).getMany(TORN)],
-  'two revisions of one transaction': [by(1, 0).transact([], both('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
+  'a getMany observes half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).getMany(TORN)],
+  'a snapshot scan observes half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).scan({ snapshot: true }, TORN)],
+  'two gets observe half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
+  'a getMany observes half of a transaction with unknown outcome': [XY, by(1, 2).transact([], both('2')), by(2, 3, 4).getMany(TORN)],
+  'one transaction has two revisions': [by(1, 0).transact([], both('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
   'write skew': [
     XY,
     by(1, 2, 5).transact([{ key: 'x', revision: 1 }], [{ put: 'y', value: '2' }], ok(2)),
     by(2, 3, 6).transact([{ key: 'y', revision: 1 }], [{ put: 'x', value: '2' }], ok(2)),
   ],
-  'the later of two writes without the earlier one': [
+  'a read observes the later of two writes but not the earlier one': [
     by(2, 0, 9).getMany({ x: null, y: 'b@1' }),
     by(1, 1, 2).put('x', 'a', ok(1)),
     by(1, 3, 4).put('y', 'b', ok(1)),
   ],
-  'two readers who see two writes in opposite orders': [
+  'two readers observe two writes in opposite orders': [
     by(1, 0, 9).put('x', 'a', ok(1)),
     by(2, 0, 9).put('y', 'b', ok(1)),
     by(3, 1, 8).getMany({ x: 'a@1', y: null }),
@@ -36,7 +36,7 @@ const WRONG_TOGETHER: Readonly<Record<string, History>> = {
 };
 
 for (const [name, history] of Object.entries(WRONG_TOGETHER)) {
-  test(`refused, although each key alone is right: ${name}`, () => {
+  test(`rejected although each key's history is legal: ${name}`, () => {
     for (const part of byKey(history).values()) assert.ok(checkHistory(part).ok);
     const verdict = checkShardedHistory(history);
     assert.equal(verdict.ok || verdict.kind, 'illegal');
@@ -44,18 +44,18 @@ for (const [name, history] of Object.entries(WRONG_TOGETHER)) {
 }
 
 const LEGAL: Readonly<Record<string, History>> = {
-  'revisions of different keys fall': [
+  'revisions decrease from one key to another': [
     by(1, 0, 1).put('x', 'a', ok(9)),
     by(1, 2, 3).put('y', 'b', ok(2)),
     by(1, 4, 5).getMany({ x: 'a@9', y: 'b@2' }),
   ],
-  'a write without an answer has the revision of another key': [
+  'an unknown write has the same revision as a write to another key': [
     by(1, 0, 1).put('x', 'a', ok(2)),
     by(2, 2).increment('y', 1),
     by(1, 4, 5).getMany({ x: 'a@2', y: '1@2' }),
   ],
-  'a scan without a snapshot has several moments': [XY, XY_AGAIN, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
-  'the deletion of a range is seen half done': [
+  'a scan without a snapshot observes several points in time': [XY, XY_AGAIN, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
+  'a read observes a partly completed deleteRange': [
     XY,
     by(1, 2, 9).deleteRange({}, ok(2)),
     by(2, 3, 4).getMany({ x: null, y: '1@1' }),
@@ -63,14 +63,14 @@ const LEGAL: Readonly<Record<string, History>> = {
 };
 
 for (const [name, history] of Object.entries(LEGAL)) {
-  test(`legal with shards alone: ${name}`, () => {
+  test(`accepted only for a sharded store: ${name}`, () => {
     const verdict = checkShardedHistory(history);
     assert.ok(verdict.ok, explain(verdict));
     assert.equal(checkHistory(history).ok, false);
   });
 }
 
-test('a stale read has the answered writes of its key up to minRevision', () => {
+test('a stale read must include the completed writes to its key up to minRevision', () => {
   const isLegal = (call: number, minRevision: number): boolean =>
     checkShardedHistory([XY, XY_AGAIN, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
   assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);

@@ -1,4 +1,4 @@
-// The checker of histories: every kind of wrong answer is found, by the meaning of the operations alone.
+// Checks that the checker rejects each kind of wrong result, with and without revisions.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -18,7 +18,7 @@ const SINGLE: readonly Illegal[] = [
     history: [A, B, by(2, 4, 5).get('k', 'a@1')],
   },
   { name: 'a lost write', history: [A, by(2, 4, 5).get('k', null)] },
-  { name: 'a value that nobody wrote', history: [A, by(2, 4, 5).get('k', 'x@7')] },
+  { name: 'a value that was never written', history: [A, by(2, 4, 5).get('k', 'x@7')] },
   {
     name: 'an append applied twice',
     history: [by(1, 0, 1).append('k', 'a;', { revision: 1, length: 2 }), by(2, 2, 3).get('k', 'a;a;@1')],
@@ -41,22 +41,22 @@ const SINGLE: readonly Illegal[] = [
     ],
   },
   {
-    name: 'the length after an append is of another value',
+    name: 'an append returns the wrong length',
     history: [
       by(1, 0, 1).append('k', 'a;', { revision: 1, length: 2 }),
       by(1, 2, 3).append('k', 'b;', { revision: 2, length: 5 }),
     ],
   },
   {
-    name: 'a write that was not applied is seen',
+    name: 'a write that was not applied is observed',
     history: [A, refused(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'x@2')],
   },
   {
-    name: 'a read goes back behind another one',
+    name: 'a read is older than a previous read',
     history: [A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'b@2'), by(3, 5, 6).get('k', 'a@1')],
   },
   {
-    name: 'two readers see two writes in two orders',
+    name: 'two readers observe two writes in opposite orders',
     history: [
       by(1, 0, 9).put('k', 'a', ok(1)),
       by(2, 0, 9).put('k', 'b', ok(2)),
@@ -67,25 +67,25 @@ const SINGLE: readonly Illegal[] = [
     ],
   },
   {
-    name: 'a deleted key comes back',
+    name: 'a deleted key reappears',
     history: [A, by(1, 2, 3).delete('k', ok(2)), by(2, 4, 5).get('k', 'a@1')],
   },
   {
-    name: 'a read from before its write was called',
+    name: 'a read observes a write that has not been called yet',
     history: [by(2, 0, 1).get('k', 'a@1'), by(1, 2, 3).put('k', 'a', ok(1))],
   },
-  { name: 'has says no of a key that is there', history: [A, by(2, 2, 3).get('k', null)] },
-  { name: 'has says yes of a key that is not', history: [by(2, 2, 3).get('k', '')] },
+  { name: 'has() returns false for an existing key', history: [A, by(2, 2, 3).get('k', null)] },
+  { name: 'has() returns true for a missing key', history: [by(2, 2, 3).get('k', '')] },
   {
-    name: 'the entry before is one that was written over',
+    name: 'a put returns an already overwritten entry as the previous one',
     history: [A, B, by(2, 4, 5).put('k', 'c', wrote(3, 'a@1'))],
   },
   {
-    name: 'the entry before is missing',
+    name: 'a put returns no previous entry for an existing key',
     history: [A, by(2, 4, 5).put('k', 'c', wrote(3, null))],
   },
   {
-    name: 'a delete found what another delete took',
+    name: 'two deletes return the same previous entry',
     history: [A, by(2, 2, 3).delete('k', wrote(2, 'a@1')), by(2, 4, 5).delete('k', wrote(3, 'a@1'))],
   },
 ];
@@ -100,16 +100,16 @@ const DECIDED: readonly Illegal[] = [
     ],
   },
   {
-    name: 'a compare-and-swap by revision succeeds behind another write',
+    name: 'a compare-and-swap succeeds with an outdated revision',
     history: [A, B, by(2, 4, 5).compareAndSwap({ key: 'k', revision: 1 }, 'c', ok(3))],
     byRevisionAlone: true,
   },
   {
-    name: 'a compare-and-swap fails on what it asks for',
+    name: 'a compare-and-swap fails although its condition holds',
     history: [A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'a' }, 'b', failed('a@1'))],
   },
   {
-    name: 'a compare-and-swap fails on what was written over',
+    name: 'a compare-and-swap fails against an overwritten value',
     history: [A, B, by(2, 4, 5).compareAndSwap({ key: 'k', value: 'b' }, 'c', failed('a@1'))],
   },
   {
@@ -124,19 +124,19 @@ const DECIDED: readonly Illegal[] = [
     ],
   },
   {
-    name: 'an increment counts twice',
+    name: 'an increment is applied twice',
     history: [by(1, 0, 1).increment('k', 5, { revision: 1, value: 5 }), by(2, 2, 3).get('k', '10@1')],
   },
   {
-    name: 'an increment is refused on a number',
+    name: 'an increment of a number is rejected',
     history: [by(1, 0, 1).put('k', '7', ok(1)), by(1, 2, 3).increment('k', 1, { refused: true })],
   },
   {
-    name: 'a transaction succeeds in spite of its condition',
+    name: 'a transaction succeeds although its condition is false',
     history: [A, by(2, 2, 3).transact([{ key: 'k', exists: false }], [{ put: 'l', value: 'b' }], ok(2))],
   },
   {
-    name: 'a transaction tells of one failed condition, and there were two',
+    name: 'a transaction reports only one of two failed conditions',
     history: [
       A,
       by(2, 2, 3).transact(
@@ -153,11 +153,11 @@ const DECIDED: readonly Illegal[] = [
 
 const SEVERAL: readonly Illegal[] = [
   {
-    name: 'getMany shows half of a transaction',
+    name: 'getMany returns half of a transaction',
     history: [XY, XY_AGAIN, by(2, 3, 4).getMany({ x: '2@2', y: '1@1' })],
   },
   {
-    name: 'getMany shows a write, and not the one before it at another key',
+    name: 'getMany returns a write but misses an earlier write to another key',
     history: [
       XY,
       by(1, 2, 3).put('y', '2', ok(2)),
@@ -166,19 +166,19 @@ const SEVERAL: readonly Illegal[] = [
     ],
   },
   {
-    name: 'two reads show the halves of a transaction one after the other',
+    name: 'two consecutive reads observe a transaction as applied and then as not applied',
     history: [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
   },
   {
-    name: 'a range is deleted in part',
+    name: 'a range is only partly deleted',
     history: [P, Q, by(1, 4, 5).deleteRange(IN_P, { revision: 3, count: 2 }), by(2, 6, 7).get('pb', '2@2')],
   },
   {
-    name: 'a deleted range counts what is not there',
+    name: 'a deleteRange counts a key that does not exist',
     history: [P, Q, by(1, 4, 5).deleteRange(IN_P, { revision: 3, count: 3 })],
   },
   {
-    name: 'a limited deleteRange takes the wrong end',
+    name: 'a deleteRange with a limit deletes from the wrong end',
     history: [
       P,
       Q,
@@ -188,15 +188,15 @@ const SEVERAL: readonly Illegal[] = [
   },
   { name: 'a scan misses a key', history: [P, Q, by(2, 4, 5).scan(IN_P, { pa: '1@1' })] },
   {
-    name: 'a scan shows a key that nobody wrote',
+    name: 'a scan returns a key that was never written',
     history: [P, by(2, 4, 5).scan(IN_P, { pa: '1@1', pz: '9@9' })],
   },
   {
-    name: 'a scan of an empty range shows something',
+    name: 'a scan of an empty range returns an entry',
     history: [by(2, 4, 5).scan(IN_P, { pz: '9' })],
   },
   {
-    name: 'a scan shows a key from outside its range',
+    name: 'a scan returns a key outside its range',
     history: [P, by(2, 4, 5).scan({ first: 'q' }, { pa: '1@1' })],
   },
   {
@@ -204,15 +204,15 @@ const SEVERAL: readonly Illegal[] = [
     history: [P, Q, by(2, 4, 5).scan(IN_P, { pb: '2@2', pa: '1@1' })],
   },
   {
-    name: 'a scan from the end begins at the start',
+    name: 'a reverse scan starts at the first key',
     history: [P, Q, by(2, 4, 5).scan({ ...IN_P, reverse: true, limit: 1 }, { pa: '1@1' })],
   },
   {
-    name: 'a page says that there is more, and there is not',
+    name: 'the last page of a scan claims that more entries follow',
     history: [P, by(2, 4, 5).scan(IN_P, { pa: '1@1' }, true)],
   },
   {
-    name: 'a scan is of two moments',
+    name: 'a scan mixes two points in time',
     history: [
       P,
       Q,
@@ -225,23 +225,23 @@ const SEVERAL: readonly Illegal[] = [
 
 const DOUBTFUL: readonly Illegal[] = [
   {
-    name: 'a write in doubt is seen, then unseen',
+    name: 'a write is observed and then disappears',
     history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 5, 6).get('k', 'a@1')],
   },
   {
-    name: 'a write in doubt happens before its call',
+    name: 'a write is observed before its call',
     history: [A, by(3, 2, 3).get('k', 'x'), by(2, 4).put('k', 'x')],
   },
   {
-    name: 'an append in doubt happens twice',
+    name: 'an append is applied twice',
     history: [by(1, 0).append('k', 'a;'), by(2, 1, 2).append('k', 'b;', ok(2)), by(2, 3, 4).get('k', 'a;b;a;')],
   },
   {
-    name: 'an increment in doubt happens twice',
+    name: 'an increment is applied twice',
     history: [by(1, 0).increment('k', 1), by(2, 1, 2).get('k', '1'), by(2, 3, 4).get('k', '2')],
   },
   {
-    name: 'a transaction in doubt happens by half',
+    name: 'half of a transaction is applied',
     history: [
       XY,
       by(3, 2).transact(
@@ -255,11 +255,11 @@ const DOUBTFUL: readonly Illegal[] = [
     ],
   },
   {
-    name: 'a deletion in doubt is undone',
+    name: 'a deletion is undone',
     history: [A, by(2, 2).delete('k'), by(3, 3, 4).get('k', null), by(3, 5, 6).get('k', 'a@1')],
   },
   {
-    name: 'one compare-and-swap in doubt lets two others succeed',
+    name: 'one compare-and-swap enables more successes than it can explain',
     history: [
       A,
       by(2, 2).compareAndSwap({ key: 'k', value: 'b' }, 'a'),
@@ -270,14 +270,14 @@ const DOUBTFUL: readonly Illegal[] = [
   },
 ];
 
-const KINDS = { 'of one key': SINGLE, decided: DECIDED, 'of several keys': SEVERAL, 'in doubt': DOUBTFUL };
+const KINDS = { 'single key': SINGLE, decided: DECIDED, 'multiple keys': SEVERAL, 'unknown outcome': DOUBTFUL };
 for (const [kind, cases] of Object.entries(KINDS)) rejected(kind, cases, { blind: true, assertGolden });
 
-test('the finding comes with the operations that explain it, and with how far an order goes', () => {
+test('a violation includes the related operations and the longest legal prefix', () => {
   const others = Array.from({ length: 40 }, (_, i) => by(9, 10 + 2 * i, 11 + 2 * i).put('other', `o${i}`, ok(100 + i)));
   const verdict = checkHistory(withoutRevisions([A, B, ...others, by(2, 200, 201).get('k', 'a')]));
   assert.ok(!verdict.ok);
-  assertGolden('finding with its longest legal prefix', verdict.finding);
+  assertGolden('violation with its longest legal prefix', verdict.finding);
   assert.deepEqual(
     verdict.around.map((op) => op.call),
     [0, 2, 200],

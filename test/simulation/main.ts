@@ -1,4 +1,4 @@
-// The command line: one seed with everything about it, or many of them.
+// The simulator's command line. It runs one seed with detailed output, or many seeds in parallel.
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { Command, InvalidArgumentError } from 'commander';
@@ -24,32 +24,32 @@ const MINUTE = 60_000;
 
 function integer(text: string): number {
   const value = Number(text);
-  if (!Number.isSafeInteger(value) || value < 0) throw new InvalidArgumentError('must be a whole number');
+  if (!Number.isSafeInteger(value) || value < 0) throw new InvalidArgumentError('must be a non-negative integer');
   return value;
 }
 
 function command(): Command {
   return new Command('simulate')
-    .description('Runs whole clusters in virtual time, each as a seed decides, and checks what Raft and eraft promise.')
-    .option('--seed <n>', 'run this one', integer)
-    .option('--from <n>', 'the first of several', integer, 1)
-    .option('--count <n>', 'how many', integer, 200)
-    .option('--minutes <n>', 'as many as fit into this time, instead of a count', integer)
-    .option('--jobs <n>', 'processes', integer, availableParallelism())
+    .description('Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.')
+    .option('--seed <n>', 'run only this seed', integer)
+    .option('--from <n>', 'the first seed to run', integer, 1)
+    .option('--count <n>', 'the number of seeds to run', integer, 200)
+    .option('--minutes <n>', 'run seeds for this long, instead of a fixed count', integer)
+    .option('--jobs <n>', 'the number of worker processes', integer, availableParallelism())
     .option(
       '--set <name=value>',
-      'an option of the runs, instead of the one drawn',
+      'override an option that the seed determines (repeatable)',
       (text, all: string[]) => [...all, text],
       [],
     )
-    .option('--log <file>', 'with --seed: write what happens, one line for each event')
-    .option('--history <file>', 'with --seed: write what clients asked and heard, as lines of JSON')
-    .option('--shrink', 'with --seed: look for a smaller set of options that fails in the same way');
+    .option('--log <file>', 'with --seed: write a log with one line per event')
+    .option('--history <file>', 'with --seed: write the client history as JSON lines')
+    .option('--shrink', 'with --seed: search for simpler options that violate the same invariant');
 }
 
-/** @returns the exit code: 0 when all was well */
+/** Runs the simulator. Returns the exit code, which is 0 if all seeds passed. */
 export async function main(argv: readonly string[]): Promise<number> {
-  const program = command(); // ends the process itself, for --help and for options that it does not know
+  const program = command(); // exits the process on --help and on unknown options
   program.parse(argv, { from: 'user' });
   const options = program.opts<MainOptions>();
   return options.seed === undefined ? runMany(options) : runOne(options, options.seed);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { describeOptions, drawOptions, override, settingsOf } from './options.js';
 import { replayOf } from './run-seed.js';
 
-test('a seed decides all options; each can be given instead, and the replay says which were', () => {
+test('a seed determines all options, and the replay command includes the overrides', () => {
   const drawn = drawOptions(17);
   assert.deepEqual(drawOptions(17), drawn);
   const changed = override(drawn, ['replicas=2', 'faults=crash,pause', 'healAll=false', 'loss=0.5']);
@@ -18,12 +18,12 @@ test('a seed decides all options; each can be given instead, and the replay says
   assert.match(describeOptions(changed), /seed=17 replicas=2 faults=crash,pause/);
 });
 
-test('what is no option, or no value for it, is refused', () => {
+test('an unknown option or an invalid value is rejected', () => {
   for (const wrong of ['replica=3', 'replicas=three', 'replicas=', 'faults=fire'])
     assert.throws(() => override(drawOptions(1), [wrong]), Error, wrong);
 });
 
-test('seeds differ in everything, and every kind of fault is drawn', () => {
+test('options vary between seeds, and every fault is drawn for some of them', () => {
   const drawn = Array.from({ length: 200 }, (_, i) => drawOptions(i));
   for (const name of ['replicas', 'clients', 'segmentBytes', 'loss', 'electionTimeoutMs', 'maxLogBytes'] as const)
     assert.ok(new Set(drawn.map((o) => o[name])).size >= 3, name);

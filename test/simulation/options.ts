@@ -1,5 +1,5 @@
-// Everything about a run that chance decides beforehand, drawn from its seed alone. Printed before the run; each can be given
-// instead, to find out what a failure needs.
+// The options of a run, drawn from its seed. They are printed before the run, and `--set` overrides any of them to help
+// isolate a failure.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Chance } from '../../ts/simulation/chance.js';
 import { ASKED_FAULTS, FAULTS, type FaultName } from './faults/names.js';
@@ -7,35 +7,39 @@ import { ASKED_FAULTS, FAULTS, type FaultName } from './faults/names.js';
 export interface RunOptions {
   readonly seed: number;
   readonly replicas: number;
-  /** What may go wrong in this run: a part of all faults, so that each also happens without the others. */
+  /** The faults enabled in this run. Using a subset lets each fault also occur without the others. */
   readonly faults: readonly FaultName[];
-  /** How long things go wrong, and the mean time between two faults; ms of virtual time. */
+  /** The duration of the safety phase, in which faults are injected. All times are virtual. */
   readonly safetyMs: number;
+  /** The mean time between faults. */
   readonly faultEveryMs: number;
-  /** false: in the end only a majority is mended, and the others stay as they are. */
+  /** If false, the liveness phase heals only a quorum, and the other nodes stay down. */
   readonly healAll: boolean;
-  /** Mean time between two changes of members, ms of virtual time; 0: they stay as they are. */
+  /** The mean time between membership changes. Zero disables them. */
   readonly changeEveryMs: number;
-  /** Mean time between two splits and moves of shards, ms of virtual time; 0: there is one shard. */
+  /** The mean time between shard splits and moves. Zero means that there is only one shard. */
   readonly placeEveryMs: number;
-  /** Not drawn: set them, beside `placeEveryMs`, to have shards split by themselves over so many bytes, or operations a second. */
+  /**
+   * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Both are zero
+   * (disabled) unless set, and need `placeEveryMs`.
+   */
   readonly splitSize: number;
   readonly splitLoad: number;
-  /** Clients also watch, take locks, and write keys that expire. */
+  /** Whether clients also use watches, locks and keys with a TTL. */
   readonly services: boolean;
-  /** In the end the cluster is deleted, and another one made in its place, which the clients find. */
+  /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
   readonly anew: boolean;
 
   readonly clients: number;
-  /** Besides: these speak HTTP. */
+  /** The number of HTTP clients, in addition to `clients`. */
   readonly httpClients: number;
-  /** Calls that each client has under way at once. */
+  /** The number of concurrent callers per client. */
   readonly lanes: number;
   readonly keys: number;
   readonly thinkMs: number;
   readonly timeoutMs: number;
   readonly valueBytes: number;
-  /** Of 1: how many operations only read. */
+  /** The fraction of operations that are reads. */
   readonly reads: number;
 
   readonly electionTimeoutMs: number;
@@ -46,7 +50,7 @@ export interface RunOptions {
   readonly duplication: number;
   readonly reordering: number;
   readonly clientLatencyMs: number;
-  /** How much clocks may differ in speed, of 1. */
+  /** The maximum deviation of a clock's rate, as a fraction. */
   readonly drift: number;
   readonly diskMs: number;
 
@@ -60,9 +64,12 @@ export interface RunOptions {
   readonly viewsMax: number;
   readonly viewIdleMs: number;
 
-  /** Of the cluster: the least recently used one gives way. 2 and more, or nobody would get anywhere. */
+  /**
+   * The size of the session table, which evicts the least recently used session. Clients need at least 2 to make
+   * progress.
+   */
   readonly sessionsMax: number;
-  /** Logs are cut by whole segments: much less than one of them means a cut with each. */
+  /** Logs are compacted in whole segments, so a value far below `segmentBytes` compacts after every segment. */
   readonly maxLogBytes: number;
   readonly maxLogEntries: number;
   readonly trailingLogBytes: number;
@@ -74,7 +81,7 @@ export interface RunOptions {
   readonly uncommittedBytesMax: number;
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
-  /** Not drawn: set it to have the shards of nodes that are away go to others within a run. */
+  /** Not drawn. Set it low to have the shards of unreachable nodes moved within a run. */
   readonly replaceAfterMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
@@ -82,7 +89,7 @@ export interface RunOptions {
   readonly forwardFramesMax: number;
   readonly inflightBatchesMax: number;
   readonly clientQueueCommandsMax: number;
-  /** Answers that a client has not read yet: over it, its requests wait. */
+  /** When a client has more unread response bytes than this, the server pauses its requests. */
   readonly pauseBytes: number;
 }
 
@@ -95,7 +102,7 @@ export function drawOptions(seed: number): RunOptions {
     seed,
     replicas: c.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
     faults: drawFaults(c),
-    // A second with shards has several times the events of one without.
+    // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(c.between(14_000, 30_000) * (placeEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(c.between(250, 1_200)),
     healAll: c.chance(0.7),
@@ -114,17 +121,17 @@ export function drawOptions(seed: number): RunOptions {
   };
 }
 
-/** In half of all runs. */
+/** Enables membership changes in half of all runs. */
 function drawChanges(c: Chance): number {
   return c.chance(0.5) ? 0 : Math.round(c.between(200, 2_000));
 }
 
-/** In a third of all runs. */
+/** Enables splits and moves in a third of all runs. */
 function drawPlaces(c: Chance): number {
   return c.chance(0.67) ? 0 : Math.round(c.between(200, 2_000));
 }
 
-/** One run in ten has them all, one in twenty none; else each with a chance of its own for the run. */
+/** Enables all faults in 10% of runs and none in 5%. Otherwise enables each with a probability drawn for the run. */
 function drawFaults(c: Chance): FaultName[] {
   const style = c.next();
   if (style < 0.05) return [];
@@ -136,7 +143,7 @@ function drawClients(c: Chance) {
   const clients = c.pick([2, 3, 4, 5]);
   const lanes = c.pick([1, 2, 3]);
   const httpClients = c.pick([0, 1, 2]);
-  const callsPerSecond = c.between(70, 160); // of all together, when nothing is wrong: the runs are to cost about the same
+  const callsPerSecond = c.between(70, 160); // Shared by all clients, so that all runs cost about the same.
   return {
     clients,
     httpClients,
@@ -162,7 +169,10 @@ function drawNetwork(c: Chance) {
   };
 }
 
-/** A record may take half a segment; no turn of so few clients gathers as much as the smallest one takes: 15 calls of 3 KB. */
+/**
+ * Draws the storage options. A record may take at most half a segment. The smallest segment is large enough, because
+ * one turn collects at most 15 calls of 3 KB.
+ */
 function drawStorage(c: Chance) {
   const small = c.chance(0.7);
   const or = <T>(least: readonly T[], usual: T): T => (small && c.chance(0.5) ? c.pick(least) : usual);
@@ -171,7 +181,8 @@ function drawStorage(c: Chance) {
     tailBytes: or([1, 4 * KiB, 32 * KiB], 1 * MiB),
     frameBytesMax: or([1, 1 * KiB, 8 * KiB], 1 * MiB),
     queueBytesMax: or([128 * KiB], 16 * MiB),
-    flushLogBytes: or([4 * KiB, 32 * KiB], 256 * KiB), // what is written over it stands in memory, where all of it is passed
+    // Kept small: overwritten values stay in the memtable until a flush, and scans must skip them all.
+    flushLogBytes: or([4 * KiB, 32 * KiB], 256 * KiB),
     inlineBytesMax: or([0, 512], 64 * KiB),
     resultsBytesMax: or([1, 1 * KiB], 16 * MiB),
     viewsMax: or([1, 2], 64),
@@ -208,7 +219,11 @@ function drawLimits(c: Chance) {
 
 const KNOWN: readonly string[] = [...FAULTS, ...ASKED_FAULTS];
 
-/** Reads `name=value`; a list is separated by commas. @throws Error when there is no such option, or the value is of another kind */
+/**
+ * Returns `options` with each `name=value` setting applied. Lists are comma-separated.
+ *
+ * @throws Error if an option is unknown or its value has the wrong type.
+ */
 export function override(options: RunOptions, settings: readonly string[]): RunOptions {
   const result: Record<string, unknown> = { ...options };
   for (const setting of settings) {
@@ -217,10 +232,10 @@ export function override(options: RunOptions, settings: readonly string[]): RunO
     if (Array.isArray(before)) result[name] = value === '' ? [] : value.split(',');
     else if (typeof before === 'boolean') result[name] = value === 'true';
     else if (typeof before === 'number' && value !== '' && !Number.isNaN(Number(value))) result[name] = Number(value);
-    else throw new Error(`'${setting}' is none of ${Object.keys(options).join(', ')}`);
+    else throw new Error(`invalid setting '${setting}': expected name=value with a value of the option's type; the options are ${Object.keys(options).join(', ')}`);
   }
   const unknown = (result.faults as string[]).filter((name) => !KNOWN.includes(name));
-  if (unknown.length > 0) throw new Error(`no faults: ${unknown.join(', ')}; there are ${KNOWN.join(', ')}`);
+  if (unknown.length > 0) throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${KNOWN.join(', ')}`);
   return result as unknown as RunOptions;
 }
 
@@ -230,7 +245,7 @@ export function describeOptions(options: RunOptions): string {
     .join(' ');
 }
 
-/** What reproduces `options` when its seed alone does not. */
+/** Returns the `name=value` settings in which `options` differ from those that their seed draws. */
 export function settingsOf(options: RunOptions): string[] {
   const drawn = drawOptions(options.seed);
   return Object.entries(options)

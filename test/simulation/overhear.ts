@@ -10,12 +10,14 @@ export interface Listeners {
   readonly watch: () => Watch;
 }
 
-/** Puts what replicas send each other into the weather's hands, and tells of it. */
+/**
+ * Applies network faults to the frames between nodes, and reports those frames to the invariant checker and the trace.
+ */
 export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners): void {
   const { hub } = cluster;
   hub.weather = (from, to, frame) => weather.fate(from, to, frame);
   hub.onSend = (from, _, frame) => watch().sent(cluster.process(from), frame);
-  let damage: Damage | null = null; // of the frame that arrives now
+  let damage: Damage | null = null; // the corruption of the frame being delivered
   hub.damage = (from, to, frame) => {
     damage = weather.damage(from, to, frame);
     if (damage === null) return null;
@@ -26,10 +28,10 @@ export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners)
   };
   hub.onOverlooked = (from, to) => {
     if (damage?.ownChecksum === false)
-      watch().fail('DamageNoticed', `${to} takes a frame of ${from} of which byte ${damage.byte} has changed`);
+      watch().fail('DamageNoticed', `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`);
   };
   hub.onGarbage = (from, to, error) => {
-    if (damage === null) watch().fail('NoGarbage', `${to} refuses a frame of ${from}: ${error}`);
+    if (damage === null) watch().fail('NoGarbage', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {
     trace.bytes(from, to, frame);

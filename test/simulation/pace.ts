@@ -2,10 +2,10 @@ import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Finding } from './watch.js';
 
 const LOOK_MS = 20;
-/** Ends a run that makes no progress in virtual time. It is far above what any sound run needs. */
+/** Ends a run that makes no progress in virtual time. It is far above the number of events in any correct run. */
 const EVENTS_MAX = 20_000_000;
 
-/** Lets virtual time go on, and promises settle between its events. */
+/** Advances virtual time, and runs promise continuations between its events. */
 export class Pace {
   readonly #time: VirtualTime;
   readonly #check: () => void;
@@ -13,19 +13,19 @@ export class Pace {
   readonly #tasks: (() => Promise<void>)[] = [];
   #settles = false;
 
-  /** @param check - called after every event; what it throws ends the run */
+  /** @param check - Called after every event. An exception ends the run. */
   constructor(time: VirtualTime, check: () => void, patienceMs: number) {
     this.#time = time;
     this.#check = check;
     this.#patienceMs = patienceMs;
   }
 
-  /** Promises may have been settled: what waits for them has to run. */
+  /** Signals that a promise may have settled, so that its continuations run before the next event. */
   readonly settle = (): void => {
     this.#settles = true;
   };
 
-  /** Done before time goes on. */
+  /** Queues an asynchronous task, which completes before virtual time advances. */
   task(run: () => Promise<void>): void {
     this.#tasks.push(run);
   }
@@ -35,17 +35,17 @@ export class Pace {
     while (this.#time.next <= end) await this.#stepTo(end);
   }
 
-  /** @throws Finding (rejects) when it does not come about */
+  /** Advances time until `condition` holds. Rejects with a Violation after the liveness timeout. */
   async until(what: string, is: () => boolean): Promise<void> {
     const end = this.#time.now() + this.#patienceMs;
     while (!is()) {
       if (this.#time.now() > end)
-        throw new Finding('Liveness', `not within ${this.#patienceMs} ms of fair weather: ${what}`);
+        throw new Finding('Liveness', `timed out after ${this.#patienceMs} ms without faults, waiting for ${what}`);
       await this.#stepTo(this.#time.now() + LOOK_MS);
     }
   }
 
-  /** Events up to `end`, or to the first one that may have settled a promise: most do not. */
+  /** Runs events up to `end`, but stops after one that may have settled a promise. Most events settle none. */
   async #stepTo(end: number): Promise<void> {
     const time = this.#time;
     while (time.next <= end) {
@@ -65,7 +65,7 @@ export class Pace {
   }
 }
 
-/** Everything that promises have to do is done. */
+/** Resolves after all pending promise continuations have run. */
 export function settled(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -1,4 +1,4 @@
-// Starts the processes of replicas, and ends them; knows which of their failures were brought about.
+// Starts and stops the nodes' processes, and reports failures that no injected fault explains.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
@@ -8,7 +8,7 @@ import { Excuses } from './excuses.js';
 import type { Newcomers } from './members/newcomers.js';
 import type { Replica } from './replica.js';
 
-/** Until a process that has fallen runs again, about. */
+/** The typical delay before a failed process restarts. */
 export const RESTART_MS = 200;
 
 export interface ProcessesOptions {
@@ -17,14 +17,14 @@ export interface ProcessesOptions {
   readonly newcomers: () => Newcomers;
   readonly chance: Chance;
   readonly trace: Trace;
-  /** Done before time goes on. */
+  /** Queues an asynchronous task, which completes before virtual time advances. */
   readonly task: (run: () => Promise<void>) => void;
   readonly fail: (invariant: string, what: string) => void;
 }
 
 export class Processes {
   readonly excuses = new Excuses();
-  /** These stay down. */
+  /** The nodes that stay down during the liveness phase. */
   abandoned: readonly Replica[] = [];
   readonly #o: ProcessesOptions;
 
@@ -41,10 +41,11 @@ export class Processes {
     const { trace, task, newcomers } = this.#o;
     if (!this.#mayStart(replica)) return;
     if (replica.isNewcomer && replica.emptied) {
-      task(() => this.retire(replica)); // it would join anew, as another replica: so does who finds its place free
+      // With an empty disk it would join as a new node. Free its machine for a regular join instead.
+      task(() => this.retire(replica));
       return;
     }
-    trace.note(`the replica at place ${replica.place} starts`);
+    trace.note(`the node on machine ${replica.place} starts`);
     task(async () => {
       if (!this.#mayStart(replica)) return;
       replica.opening = this.#open(replica);
@@ -68,28 +69,28 @@ export class Processes {
       replica.opening = null;
     }
     clients().started(replica);
-    trace.note(`replica ${replica.id} is up`);
-    if (replica.overlooksRot) fail('RotUnnoticed', `${replica.id} opens a disk with ${replica.rotten}`);
+    trace.note(`node ${replica.id} is up`);
+    if (replica.overlooksRot) fail('RotUnnoticed', `node ${replica.id} started without detecting bit rot: ${replica.rotten}`);
   }
 
   async #onUnopened(replica: Replica, error: unknown): Promise<void> {
     const { trace, fail } = this.#o;
     const code = EraftError.is(error) ? error.code : '';
-    trace.note(`the replica at place ${replica.place} does not open: ${code}`);
+    trace.note(`the node on machine ${replica.place} fails to start: ${code}`);
     if (replica.rotten !== '' && code === 'ERAFT_DATA_DAMAGED') return;
-    // It was sent away before it was told that it belongs to the cluster.
+    // The join was cancelled, or the node was removed before it learned that it had joined.
     if (replica.isNewcomer && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
       await this.retire(replica);
       return;
     }
     if (!this.excuses.excuse(replica, error)) {
       const told = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      fail('OpenFailed', `${replica.id}: ${told}`);
+      fail('OpenFailed', `node ${replica.id}: ${told}`);
     }
     this.#later(RESTART_MS, () => this.start(replica));
   }
 
-  /** Ends the process of this replica, as `how` says, and has it started again after `ms`. */
+  /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
   fell(replica: Replica, how: 'power' | 'process', ms: number): void {
     if (replica.node === null) return;
     this.#o.task(async () => {
@@ -103,17 +104,17 @@ export class Processes {
     this.#later(ms, () => this.start(replica));
   }
 
-  /** It never comes back. */
+  /** Stops the node permanently. */
   async retire(replica: Replica): Promise<void> {
     await replica.crash();
     this.#o.cluster.retire(replica);
   }
 
-  /** It has ended by itself: because its disk was told to fail, or it should not have. */
+  /** Restarts a node that has failed. Reports a violation unless an injected fault explains the failure. */
   failed(replica: Replica): void {
     const { chance, fail } = this.#o;
     const wrong = this.excuses.judge(replica);
-    if (wrong !== '') fail('FailedByItself', `${replica.id}: ${wrong}`);
+    if (wrong !== '') fail('FailedByItself', `node ${replica.id}: ${wrong}`);
     this.fell(replica, chance.chance(0.7) ? 'power' : 'process', chance.exponential(RESTART_MS));
   }
 }

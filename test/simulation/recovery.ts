@@ -1,4 +1,4 @@
-// The end of a run: what may be mended is, and then everything must come about that a cluster is there for.
+// The liveness phase of a run: heals the faults, then checks that the cluster converges and serves requests again.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
@@ -38,10 +38,10 @@ export interface RecoveryOptions {
   readonly pace: Pace;
   readonly services: Services;
   readonly trace: Trace;
-  /** Of the cluster that there is now. */
+  /** Returns the fault budget of the current cluster. */
   readonly atlas: () => Atlas;
   readonly watch: () => Watch;
-  /** Where clients write. */
+  /** The keys that the workload writes. */
   readonly keys: readonly string[];
   readonly onDefect: (error: unknown) => void;
 }
@@ -53,7 +53,7 @@ export class Recovery {
     this.#o = options;
   }
 
-  /** Everything that may be mended is; the rest stays down for good. */
+  /** Heals all transient faults. Unless `healAll` is set, a minority of the voters may stay down. */
   mend(): void {
     const { weather, clients, cluster, processes, operator, placer, trace } = this.#o;
     operator.stop();
@@ -62,16 +62,16 @@ export class Recovery {
     clients.heal();
     cluster.hub.heal();
     processes.abandoned = this.#drawAbandoned();
-    trace.note(`mended; ${processes.abandoned.map(({ id }) => id)} are left down`);
+    trace.note(`faults are healed; nodes kept down: ${processes.abandoned.map(({ id }) => id)}`);
     for (const replica of cluster.replicas) this.#mendOne(replica);
   }
 
-  /** A majority is left, of members that nobody changes any more. */
+  /** Picks the nodes that stay down, leaving a quorum of intact voters. Picks none unless the membership is stable. */
   #drawAbandoned(): readonly Replica[] {
     const { options, chance, atlas, operator } = this.#o;
     const sound = chance.shuffled(atlas().sound);
     const conf = atlas().agreed;
-    // A shard may live on any of them.
+    // With shards, any node may be needed for some shard's quorum.
     if (options.healAll || options.placeEveryMs > 0 || conf === null || !operator.isIdle) return [];
     if (
       !atlas()
@@ -91,36 +91,36 @@ export class Recovery {
     replica.resume();
     if (processes.abandoned.includes(replica)) this.#o.pace.task(() => replica.crash());
     else if (replica.node === null) processes.start(replica);
-    // The power may have gone in an operation of a snapshot, which does not end the replica: it would never notice.
+    // A power loss during a snapshot operation does not fail the node, so its disk would stay dead without a crash.
     else if (processes.excuses.needsCrash(replica)) processes.fell(replica, 'power', RESTART_MS);
   }
 
   async recover(): Promise<void> {
     const { options, callers, cluster, pace, operator, caretaker, placer, keys } = this.#o;
     await pace.until('a leader', () => cluster.leader() !== 0);
-    await pace.until('everybody to be taken in who asked for it', () => operator.isIdle);
-    await pace.until('an answer to everybody who splits and moves', () => placer.isIdle);
+    await pace.until('all membership changes and joins to finish', () => operator.isIdle);
+    await pace.until('all split and move requests to finish', () => placer.isIdle);
     if (options.placeEveryMs > 0)
-      await pace.until('others in the place of those whose disks were emptied', () => caretaker.isDone);
+      await pace.until('the replacement of all nodes with wiped disks', () => caretaker.isDone);
     const before = callers.answered;
     await pace.pass(SERVE_MS);
-    if (keys.some(this.#isServed)) await pace.until('an answer to anybody', () => callers.answered > before);
+    if (keys.some(this.#isServed)) await pace.until('any call to succeed', () => callers.answered > before);
     callers.stopped = true;
-    await pace.until('the end of all calls', () => callers.underWay === 0);
+    await pace.until('all calls to finish', () => callers.underWay === 0);
     await this.#o.services.finish(
       pace,
       this.#o.watch().groups.every(({ group }) => !this.#o.atlas().isDead(group)),
     );
-    if (this.#canRepair) await pace.until('every log whole', () => !this.#members.some(({ repairing }) => repairing));
-    await pace.until('the same log everywhere, applied', () => this.#converged());
-    // Of the first group, some may be lost.
+    if (this.#canRepair) await pace.until('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    await pace.until('all members to apply the whole log of the meta group', () => this.#converged());
+    // The meta group is excluded, because some of its members may be lost.
     const isShard = ({ group }: GroupWorld): boolean => group !== DEFAULT_GROUP && !this.#o.atlas().isDead(group);
     const shards = this.#o.watch().groups.filter(isShard);
-    await pace.until('the same of each shard, where it lives', () => shards.every((shard) => this.#isSettled(shard)));
-    await pace.until('that no loan is left', () => this.#loans.every((loan) => this.#isStuck(loan)));
-    // What became of a write in doubt is asked for again and again (ts/client/writes/pipeline.ts), also of a lost shard.
+    await pace.until('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#isSettled(shard)));
+    await pace.until('all transaction locks to be resolved', () => this.#loans.every((loan) => this.#isStuck(loan)));
+    // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts), even if its shard is lost.
     const isIdle = keys.every(this.#isServed) ? holdsNothing : awaitsNoLog;
-    await pace.until('that nothing is held for anybody', () => this.#core.every(isIdle));
+    await pace.until('all nodes to have no pending requests', () => this.#core.every(isIdle));
     this.#o.watch().look(this.#core);
     let read = false;
     callers.readAll(this.#isServed).then(
@@ -129,10 +129,10 @@ export class Recovery {
       },
       (error: unknown) => this.#o.onDefect(error),
     );
-    await pace.until('the last reads', () => read);
+    await pace.until('the final reads', () => read);
   }
 
-  /** Does its shard live, and has not lent it to one that is lost? */
+  /** Returns whether the key's shard is alive and the key is not locked for a lost coordinator. */
   readonly #isServed = (key: string): boolean =>
     !this.#isLost(key) &&
     !this.#loans.some(
@@ -143,7 +143,7 @@ export class Recovery {
     return this.#o.atlas().isDead(this.#o.watch().groupOf(key));
   }
 
-  /** What groups that live have lent and borrowed, as their leaders know it. */
+  /** The open transaction locks of all live groups, according to their leaders. */
   get #loans(): readonly OpenLoan[] {
     return this.#o
       .watch()
@@ -151,14 +151,14 @@ export class Recovery {
       .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.machine.loans(group) ?? []) : []));
   }
 
-  /** It takes its home and all its owners to end a loan. */
+  /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
   #isStuck({ home, first, last }: OpenLoan): boolean {
     const [from, to] = [toLatin1(first), toLatin1(last)];
     const keys = [from, to, ...this.#o.keys.filter((key) => key > from && key < to)];
     return this.#o.atlas().isDead(home) || keys.some((key) => this.#isLost(key));
   }
 
-  /** As their leader knows them; none while there is no leader. */
+  /** The members of the leader's configuration. Empty while there is no leader. */
   get #members(): readonly Replica[] {
     const { cluster, atlas } = this.#o;
     const leader = cluster.leader();
@@ -171,7 +171,10 @@ export class Recovery {
     return this.#members.filter((replica) => !atlas().isLost(replica) && !processes.abandoned.includes(replica));
   }
 
-  /** A damaged log is given back by the others, of which all may be needed. Two at once wait for each other. */
+  /**
+   * Whether log repair must be able to finish. It may need all other members, and two damaged nodes wait for each
+   * other.
+   */
   get #canRepair(): boolean {
     const { cluster, atlas, processes } = this.#o;
     const members = this.#members;
@@ -181,7 +184,7 @@ export class Recovery {
     return processes.abandoned.length === 0 && allRun && lost.length === 1 && lost.every(({ repairing }) => repairing);
   }
 
-  /** Somebody leads the group, and its members have applied all that there is; but for those whose disk is lost. */
+  /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
   #isSettled({ holdings }: GroupWorld): boolean {
     const leaders = holdings.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
     const [leader] = leaders.sort((a, b) => b.term - a.term);
@@ -205,12 +208,12 @@ export class Recovery {
   }
 }
 
-/** Every request was answered, or its asker has gone. Forwarded ones are looked through only when they are many. */
+/** Returns whether the node holds no requests. Forwarded requests are ignored, as they are cleaned up only in bulk. */
 function holdsNothing(replica: Replica): boolean {
   return awaitsNoLog(replica) && (replica.node?.service.gauges.framesWaitingForLeader ?? 0) === 0;
 }
 
-/** The same, but for those that wait for a leader. */
+/** Like `hasNoPendingRequests`, but also ignores requests that wait for a leader. */
 function awaitsNoLog({ node }: Replica): boolean {
   if (node === null) return true;
   const { proposalsInFlight, loanStepsInFlight, readsWaiting } = node.service.gauges;

@@ -2,7 +2,7 @@ import { MiB } from '../../ts/base/limits.js';
 import type { ReplicaOptions } from '../../ts/kv/replica.js';
 import type { RunOptions } from './options.js';
 
-/** What the replicas of a run are opened with. */
+/** Converts the options of a run to those with which its nodes are opened. */
 export function replicaOptions(o: RunOptions): Partial<ReplicaOptions> {
   return {
     electionTimeoutMs: o.electionTimeoutMs,
@@ -19,7 +19,8 @@ export function replicaOptions(o: RunOptions): Partial<ReplicaOptions> {
       viewsMax: o.viewsMax,
       viewIdleMs: o.viewIdleMs,
       cacheBytes: 1 * MiB,
-      memtableBytes: 4 * MiB, // never full by `flushLogBytes`: RocksDB would flush when its threads like
+      // Large enough that `flushLogBytes` triggers first. RocksDB's own flushes are not deterministic.
+      memtableBytes: 4 * MiB,
       directIo: false,
     },
     limits: {

@@ -1,4 +1,4 @@
-// One replica of a simulated cluster: its process, which comes and goes, on its disk, which stays.
+// One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
@@ -24,30 +24,30 @@ import { Disk, parseRot } from './disk.js';
 import { Holdings, type HoldingsWatch } from './holdings.js';
 import { WatchedStorage } from './watched-storage.js';
 
-/** What a replica lives in. */
+/** The environment that all nodes of a cluster share. */
 export interface Surroundings {
   readonly time: VirtualTime;
   readonly hub: MemoryHub;
   readonly random: () => number;
   readonly ids: readonly number[];
-  /** Names the disks of this cluster, and is free for others when it is disposed of. */
+  /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
   readonly options: Partial<ReplicaOptions>;
-  /** Sessions of the cluster; undefined: as many as it ships with. */
+  /** The size of the session table. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
   readonly rateOf: (id: number) => number;
-  /** From work that is asked of a disk, or a unit of it, to the end of the next unit; ms. */
+  /** Draws the duration of one unit of disk work. */
   readonly diskMs: (id: number) => number;
-  /** Somebody who watches; all of it may be left out. */
+  /** Receives the nodes' events. */
   readonly watch: ReplicaWatch;
 }
 
 export interface ReplicaWatch extends HoldingsWatch {
-  /** Something of this replica happens now. */
+  /** Called whenever the node's process runs a callback. */
   touched?(replica: Replica): void;
-  /** Records that some replica is going to submit, valid during the call. */
+  /** Called with records that a node submits to its WAL. The buffer is valid only during the call. */
   records?(slab: Uint8Array, start: number, end: number): void;
-  /** Its process is about to end in good order, and has answered whom it could. */
+  /** Called during a graceful stop, after the node has sent its last responses. */
   stopping?(replica: Replica): void;
   log?(replica: Replica, line: string, fields: Readonly<Record<string, unknown>>): void;
 }
@@ -55,25 +55,25 @@ export interface ReplicaWatch extends HoldingsWatch {
 const LINES_KEPT = 200;
 
 export class Replica extends Disk {
-  /** The machine that it runs on, by which others find it: one after the other may run there. */
+  /** The machine that the node runs on, which determines its addresses. A later node may reuse the machine. */
   readonly place: number;
   node: ReplicaNode | null = null;
   storage: Storage | null = null;
   clock: ProcessClock | null = null;
   endpoint: MemoryNetwork | null = null;
-  build = BUILD; // the version of eraft that its next process has
-  /** Each unit of work takes so many times as long. */
+  build = BUILD; // the eraft version of the next process
+  /** The factor by which disk work is slowed down. */
   slowness = 1;
   failed: EraftError | null = null;
-  /** Who belongs to the cluster, as it knew last. */
+  /** The meta group's configuration, as the node last knew it. */
   conf: Configuration | null = null;
-  /** Not over yet. One that joins waits for the cluster, and time goes on. */
+  /** The start in progress, or null. A joining node's start spans virtual time, because it waits for the cluster. */
   opening: Promise<void> | null = null;
-  /** It has voted or acknowledged, or may have. */
+  /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
   readonly log: string[] = [];
   override readonly holdings: Holdings;
-  /** What it may hold at most. */
+  /** The limits in effect, for the QueuesBounded invariant. */
   readonly bounds: ReplicaLimits & StorageTuning;
   readonly #in: Surroundings;
   readonly #join: ReplicaOptions['join'];
@@ -82,8 +82,8 @@ export class Replica extends Disk {
   #drive: Drive | null = null;
 
   /**
-   * @param life - how many replicas the cluster has had, this one included
-   * @param join - of one that comes later, and is told its id then; the others begin together, each with the id of its place
+   * @param serial - The number of nodes that the cluster has created, including this one.
+   * @param join - Set for a joining node, which receives its id from the cluster. An initial node's id is `machineId`.
    */
   constructor(place: number, life: number, surroundings: Surroundings, join?: ReplicaOptions['join']) {
     super(`${surroundings.name}-${life}`);
@@ -96,7 +96,7 @@ export class Replica extends Disk {
     this.bounds = { ...REPLICA_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
   }
 
-  /** 0: the cluster has not taken it in yet. */
+  /** The node id. Zero until a joining node has been added to the cluster. */
   get id(): number {
     return this.#id;
   }
@@ -105,7 +105,7 @@ export class Replica extends Disk {
     return this.#join !== undefined;
   }
 
-  /** The disk does nothing while it is true. */
+  /** While true, the disk makes no progress. */
   get stalled(): boolean {
     return this.#stalled;
   }
@@ -116,12 +116,12 @@ export class Replica extends Disk {
     this.#work();
   }
 
-  /** What decides: null while the replica is down, or has failed. */
+  /** The node's multi-Raft layer. Null while the node is down or has failed. */
   get host(): Host<Pending> | null {
     return this.events?.host ?? null;
   }
 
-  /** What its network tells. */
+  /** The receiver of the node's peer network events. */
   get events(): PeerEvents<Pending> | null {
     return (this.endpoint?.host ?? null) as PeerEvents<Pending> | null;
   }
@@ -134,7 +134,7 @@ export class Replica extends Disk {
     return this.node !== null && this.failed === null;
   }
 
-  /** @throws EraftError (rejects) what ReplicaNode.open throws; it is down then */
+  /** Starts the process. If KvNode.open() fails, rejects with its error and leaves the node down. */
   async start(): Promise<void> {
     const { time, watch, rateOf } = this.#in;
     const clock = new ProcessClock(time, rateOf(this.id));
@@ -161,7 +161,7 @@ export class Replica extends Disk {
         ? { id: this.id, peers }
         : { join: this.#join, peerListen: `replica-${this.place}:2470` };
     return ReplicaNode.open({
-      dir: `/replica-${this.place}`, // stands in messages that others see
+      dir: `/replica-${this.place}`, // appears in messages to peers, so it must be deterministic
       ...origin,
       clientAddress: clientAddressOf(this.place),
       logger: this.#logger(),
@@ -209,7 +209,7 @@ export class Replica extends Disk {
     if (this.endpoint?.host != null) this.#in.hub.join(this.endpoint);
   }
 
-  /** The power fails: what was not synced is lost or torn. */
+  /** Simulates a power failure: unsynced writes are lost or torn. */
   async crash(): Promise<void> {
     const { node, storage, clock } = this;
     this.node = null;
@@ -219,11 +219,11 @@ export class Replica extends Disk {
     await node?.close({ handOver: false });
   }
 
-  /** The process ends in good order, or as well as it can after a failure: the machine goes on. */
+  /** Stops the process as gracefully as its state allows. The machine keeps running, so unsynced writes survive. */
   async stop(): Promise<void> {
     const { node, clock } = this;
     this.node = null;
-    const closing = node?.close({ handOver: false }); // answers whom it can before the process ends
+    const closing = node?.close({ handOver: false }); // sends the last responses before the process ends
     this.#in.watch.stopping?.(this);
     clock?.end();
     await closing;
@@ -235,18 +235,21 @@ export class Replica extends Disk {
     this.#work();
   }
 
-  /** Would each of these miss something in the copy of its folder, whatever happens to them now? */
+  /** Returns whether each of `others` would detect a rollback to the saved copy, even after a crash. */
   isMissedBy(others: readonly Replica[]): boolean {
     return this.isMissedOn(this.id, others);
   }
 
-  /** Does it go on as if nothing was wrong, without entries that have rotted? It may hold files that it had given up before. */
+  /**
+   * Whether the node started normally although entries that it needs are corrupt. Corruption in files that hold only
+   * compacted entries does not count.
+   */
   get overlooksRot(): boolean {
     const last = parseRot(this.rotten)?.lastIndex ?? 0;
     return last > (this.storage?.log.compacted(DEFAULT_GROUP) ?? last);
   }
 
-  /** Its folder was an older copy, or damaged. Returns whether it has been given everything back just now. */
+  /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */
   noteRepair(): boolean {
     const isDamaged = this.host?.logDamaged;
     if (isDamaged === true) this.unaware = false;
@@ -268,7 +271,7 @@ export class Replica extends Disk {
   }
 }
 
-/** Errors say nothing of their message in JSON. */
+/** A JSON replacer that writes an Error as its message. By default an Error's message is omitted. */
 function withMessages(_: string, value: unknown): unknown {
   return value instanceof Error ? value.message : value;
 }

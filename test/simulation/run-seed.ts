@@ -1,4 +1,4 @@
-// One run from beginning to verdict, and what is told of it.
+// Runs one seed, checks the resulting histories and builds the report.
 import type { RunEvent } from './faults/stage.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
@@ -6,19 +6,18 @@ import { describeOptions, type RunOptions, settingsOf } from './options.js';
 import { type Chapter, type Outcome, Simulation } from './simulation.js';
 import type { Spans } from './spans.js';
 
-/** What a process tells another one of a run. */
+/** The report of a run, which a worker can send to its parent process. */
 export interface Result {
   readonly seed: number;
-  /** One line, with the invariant's name first; null: all was well. */
+  /** One line that starts with the name of the violated invariant. Null if the run passed. */
   readonly finding: string | null;
-  /** Whatever else is known of it. */
+  /** Further information about the violation, such as a stack trace or the related operations. */
   readonly details: string;
   readonly options: string;
   readonly replay: string;
   readonly events: number;
   readonly simulatedMs: number;
   readonly realMs: number;
-  /** Of the processor. */
   readonly cpuMs: number;
   readonly operations: number;
   readonly elections: number;
@@ -28,14 +27,14 @@ export interface Result {
 }
 
 export interface RunHow {
-  /** Takes the lines of a readable log. */
+  /** Receives the lines of a human-readable log. */
   readonly write?: ((line: string) => void) | null;
-  /** Takes the lines of the history. */
+  /** Receives the lines of the client history. */
   readonly onHistory?: ((line: string) => void) | null;
   readonly onEvent?: (event: RunEvent) => void;
 }
 
-/** Never rejects: what goes wrong is a finding. */
+/** Runs a simulation. Never rejects: any error is reported as a violation. */
 export async function runSeed(options: RunOptions, how: RunHow = {}): Promise<Result> {
   const started = performance.now();
   const before = process.cpuUsage();
@@ -81,7 +80,7 @@ function judgeHistory({ history, settled, isSharded }: Chapter): Verdict {
   return { finding: `Linearizability: ${verdict.finding}`, details: around };
 }
 
-/** The command that does it again. */
+/** Returns the command that replays the run. */
 export function replayOf(options: RunOptions): string {
   const settings = settingsOf(options).map((setting) => ` --set '${setting}'`);
   return `npm run test:simulate -- --seed ${options.seed}${settings.join('')}`;

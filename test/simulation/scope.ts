@@ -1,16 +1,19 @@
-// Which keys a group has, by the splits in its log: said once more, in other words than the engine's.
+// An independent model of how splits determine a group's key range.
 
-/** Keys from `start` on that are less than `end`, as hexadecimal digits; '': from the first of all, to the last. */
+/** The keys in `[start, end)`, as hex strings. An empty bound means that the range is unbounded on that side. */
 export interface Scope {
   readonly start: string;
   readonly end: string;
-  /** The cluster's own rows, and none of clients. */
+  /** Whether the group has only system keys, and no client keys. */
   readonly system: boolean;
 }
 
 export const EVERYTHING: Scope = { start: '', end: '', system: false };
 
-/** What a group keeps, and what it parts with, at the record that splits it at `key`; null: nothing happens there. */
+/**
+ * Returns the ranges of the parent and the child after a split at `key`, or null if the split has no effect. The empty
+ * key moves all client keys out of the meta group.
+ */
 export function parted(scope: Scope, key: string): { readonly kept: Scope; readonly off: Scope } | null {
   const { start, end, system } = scope;
   if (key === '') {
@@ -21,7 +24,7 @@ export function parted(scope: Scope, key: string): { readonly kept: Scope; reado
   return { kept: { ...scope, end: key }, off: { ...scope, start: key } };
 }
 
-/** @param key - as hexadecimal digits */
+/** Returns whether the range contains the client key `key`, which is a hex string. */
 export function covers({ start, end, system }: Scope, key: string): boolean {
   return !system && key >= start && (end === '' || key < end);
 }
@@ -31,5 +34,5 @@ export function hex(bytes: Uint8Array): string {
 }
 
 export function described({ start, end, system }: Scope): string {
-  return `${system ? "the cluster's rows" : 'keys'} [${start}, ${end})`;
+  return `${system ? 'system keys' : 'keys'} [${start}, ${end})`;
 }

@@ -1,4 +1,4 @@
-// Whole clusters in virtual time, each as a seed decides: see simulation.ts.
+// Runs the simulator with many seeds. See simulation.ts.
 import assert from 'node:assert/strict';
 import { availableParallelism } from 'node:os';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { Summary } from './summary.js';
 const SEEDS = 100;
 const FAILURES_MAX = 5;
 
-test(`${SEEDS} clusters keep what Raft and eraft promise, and recover`, async (t) => {
+test(`${SEEDS} simulated clusters keep every invariant under faults, and recover`, async (t) => {
   const summary = new Summary();
   const failures: Result[] = [];
   const remaining = consecutiveSeeds(SEEDS);

@@ -1,8 +1,8 @@
-// What services are built with, beside the other calls of each client: watches, keys that expire, and locks.
+// An additional workload of watches, keys with a TTL, and locks. It checks three invariants:
 //
-// WatchStory     what a watcher hears of a key is what the log says, from some point on; at the end, up to its last word
-// ExpiredUnseen  no read finds a key that had expired by a write that was answered before it
-// OneHolder      nobody gets a lock that another still relies on, and tokens rise
+// - WatchStory: a watcher receives a contiguous part of each key's changes in the log, and eventually the last one.
+// - ExpiredUnseen: a read never returns a key that had expired by the log time of an earlier, completed write.
+// - OneHolder: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Held } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
@@ -15,39 +15,47 @@ import type { Pace } from './pace.js';
 import { Finding } from './watch.js';
 import type { Store } from './workload.js';
 
-/** Between the keys of the workload, so that splits part them; outside of the ranges that it deletes. */
+/**
+ * These keys lie between the main workload's keys, so that splits separate them, but outside the ranges that it
+ * deletes.
+ */
 const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
-/** In the shard of the key in front of it. */
+/** Appending this to a key gives a neighboring key in the same shard. */
 const BESIDE = '!';
 const LOCK = 'n~lock';
 const TTL_MS_MAX = 600;
-/** What a lock allows for, of two clocks together. */
+/** The combined clock drift of two processes that a lock tolerates. */
 const DRIFT_MAX = 0.05;
 
 export interface ServicesOptions {
   readonly options: RunOptions;
-  /** What is committed, group after group, each behind the one that it was split from. */
+  /** Returns the applied commands of all groups, with each parent before its children. */
   readonly log: () => readonly Applied[];
   readonly trace: Trace;
   readonly onDefect: (error: unknown) => void;
 }
 
-/** By key, each change as a line. */
+/** Maps each key to its changes, concatenated as `(revision: value)`. */
 type Stories = Map<string, string>;
 
 export class Services {
-  /** Of clocks, so far. A leader whose clock jumps ends a lock early; then only the token protects. */
+  /**
+   * The number of injected clock jumps. A jump on the leader can expire a lock early, and then only the token protects.
+   */
   jumps = 0;
   readonly #o: ServicesOptions;
   readonly #chance: Chance;
   readonly #over = new AbortController();
   #isWriting = true;
   readonly #stories: Stories[] = [];
-  /** Of the watchers that go on. */
+  /** The changes that each client's current watch has received. */
   readonly #current = new Map<Store, Stories>();
-  /** Revisions: of what was found, and of a write beside it that was answered before. */
+  /**
+   * For each read, the revision that it found, and the revision of a write to the neighboring key that completed before
+   * it.
+   */
   readonly #reads: { readonly key: string; readonly found: number; readonly after: number }[] = [];
-  /** With the jumps before it was asked for. */
+  /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
   #holder: { readonly held: Held; readonly jumps: number } | undefined;
 
   constructor(options: ServicesOptions) {
@@ -81,12 +89,17 @@ export class Services {
     ]).catch(this.#o.onDefect);
   }
 
-  /** @param isWhole - no shard is lost. @throws Finding (rejects) */
+  /**
+   * Stops writing, and waits until all TTLs have expired and all watchers have caught up. Rejects with a Violation if a
+   * check fails.
+   *
+   * @param noShardLost - If false, checks the log once and does not wait.
+   */
   async finish(pace: Pace, isWhole: boolean): Promise<void> {
     if (!this.#o.options.services || !this.#isWriting) return;
     this.#isWriting = false;
     for (let round = 0; !this.#judge() && isWhole; round++) {
-      if (round === 60) throw new Finding('Liveness', 'a key does not expire, or a watcher does not hear of a change');
+      if (round === 60) throw new Finding('Liveness', 'a key did not expire, or a watcher did not receive a change');
       await pace.pass(1_000);
     }
     this.stop();
@@ -123,16 +136,16 @@ export class Services {
     const before = this.#holder?.held;
     const clocksAgree = this.#o.options.drift <= DRIFT_MAX && this.#holder?.jumps === this.jumps;
     this.#holder = { held, jumps };
-    this.#o.trace.note(`the lock is held with token ${held.token}`);
+    this.#o.trace.note(`the lock is acquired with token ${held.token}`);
     if (before !== undefined && before.token >= held.token)
-      throw new Finding('OneHolder', `token ${held.token} is given out after ${before.token}`);
+      throw new Finding('OneHolder', `token ${held.token} was granted after token ${before.token}`);
     if (before?.lost.aborted === false && clocksAgree)
-      throw new Finding('OneHolder', `token ${held.token} is given out while ${before.token} is relied on`);
+      throw new Finding('OneHolder', `token ${held.token} was granted while the holder of token ${before.token} still relied on the lock`);
     await work();
     await held.release();
   }
 
-  /** Now and then it is slow, goes on from its cursor, or ends. */
+  /** Watches all keys. At random, it reads slowly, resumes from its cursor, or ends. */
   async #watch(store: Store, linger: () => Promise<void>): Promise<void> {
     const stories: Stories = new Map();
     this.#stories.push(stories);
@@ -141,7 +154,7 @@ export class Services {
     do {
       for await (const batch of store.watch({ initial: true, cursor, signal: this.#over.signal }).batches()) {
         for (const change of batch.changes) {
-          if (change.type === 'reset') throw new Finding('WatchStory', 'a watcher has lost its place');
+          if (change.type === 'reset') throw new Finding('WatchStory', 'a watcher received a reset instead of its changes');
           if ('key' in change) tell(stories, change.key, change.revision, 'value' in change ? change.value : 'gone');
         }
         ({ cursor } = batch);
@@ -151,7 +164,10 @@ export class Services {
     } while (this.#chance.chance(0.8));
   }
 
-  /** Returns whether all is over: nothing is still to expire, and all who watch have heard so. @throws Finding */
+  /**
+   * Checks reads and watches against the log, and throws a Violation on a mismatch. Returns true once no key has a
+   * pending TTL and all watchers are up to date.
+   */
   #judge(): boolean {
     const { stories, times, ends, living } = evaluate(this.#o.log());
     for (const { key, found, after } of this.#reads) {
@@ -159,13 +175,13 @@ export class Services {
       if (end <= time)
         throw new Finding(
           'ExpiredUnseen',
-          `${key} of revision ${found} has expired at ${end}, and is read after ${time}`,
+          `${key} (revision ${found}) expired at ${end}, but was read after log time ${time}`,
         );
     }
     for (const [key, heard] of this.#stories.flatMap((each) => [...each])) {
       const logged = stories.get(key) ?? '';
       if (!logged.includes(heard))
-        throw new Finding('WatchStory', `of ${key} a watcher hears\n${heard}\nand the log says\n${logged}`);
+        throw new Finding('WatchStory', `for ${key}, a watcher received\n${heard}\nbut the log has\n${logged}`);
     }
     const knows = (heard: Stories, key: string): boolean =>
       heard.has(key) ? (stories.get(key) ?? '').endsWith(heard.get(key) ?? '') : !living.has(key);
@@ -182,12 +198,15 @@ function tell(stories: Stories, key: string, revision: number, what: string): vo
   if (KEYS.includes(key)) stories.set(key, `${stories.get(key) ?? ''}(${revision}: ${what})`);
 }
 
-/** What the log says of these keys. `times` and `ends`, by key and revision: when it was put, and the latest end that it ever had. */
+/**
+ * Computes the expected changes and the live keys from the log. `putTimes` and `expiryTimes` are keyed by key and
+ * revision, and hold the log time of each put and the latest expiry time that it ever had.
+ */
 function evaluate(log: readonly Applied[]) {
   const stories: Stories = new Map();
   const [times, ends] = [new Map<string, number>(), new Map<string, number>()];
   const living = new Map<string, { readonly revision: number; readonly end: number }>();
-  // A key may be written in any log. Its revisions rise all the same.
+  // A cross-shard transaction may write a key in any group's log, but the key's revisions still increase.
   for (const { kind, key: bytes, value, number, revision, time } of log.toSorted((a, b) => a.revision - b.revision)) {
     const key = Buffer.from(bytes).toString();
     const before = living.get(key);

@@ -1,14 +1,13 @@
-// Looks for fewer and smaller options with which a seed still fails in the same way.
+// Searches for simpler options with which a seed still violates the same invariant.
 import type { FaultName } from './faults/names.js';
 import type { RunOptions } from './options.js';
 import { type Result, runSeed } from './run-seed.js';
 
-/** The invariant that failed. */
 function kindOf(result: Result): string {
   return result.finding?.split(':', 1)[0] ?? '';
 }
 
-/** Each of these, tried in turn, makes a run simpler, or leaves it as it is. */
+/** Yields variants of the options, each simplified in one respect. */
 function* simpler(o: RunOptions): Generator<RunOptions> {
   for (const fault of o.faults) yield { ...o, faults: o.faults.filter((other: FaultName) => other !== fault) };
   if (o.safetyMs > 1_000) yield { ...o, safetyMs: Math.ceil(o.safetyMs / 2) };
@@ -27,7 +26,11 @@ function* simpler(o: RunOptions): Generator<RunOptions> {
   if (!o.healAll) yield { ...o, healAll: true };
 }
 
-/** @param tell - called with each option set that still fails */
+/**
+ * Greedily simplifies the options of a failing run.
+ *
+ * @param onProgress - Called with each simpler set of options that still fails.
+ */
 export async function shrink(
   failing: RunOptions,
   tell: (options: RunOptions, result: Result) => void,

@@ -1,20 +1,25 @@
-// test/simulation: a whole cluster in one process and in virtual time, with everything about it decided by a seed.
+// The deterministic simulator. It runs a whole cluster in one process and in virtual time, and a seed determines the
+// run.
 //
-// What ships: core, host, frames, service, the servers' connections and HTTP, client (sessions, retries, batches), and the
-// native engine in stepped mode.
-// What is simulated: time, the network, disks (the engine's own, in memory, which lose what was not synced), clocks.
+// The real code under test is the Raft core, the multi-Raft layer, the wire protocol, the key-value service, the
+// connection layer, the HTTP API, the client, and the storage engine in stepped mode. Time, clocks, the network and
+// disks are simulated. The disks are in memory, and lose unsynced writes in a crash.
 //
-//   options.ts    what a seed decides beforehand           faults/      what goes wrong, and when it ends
-//   cluster.ts    replicas; replica.ts: one of them, on its disk.ts   atlas.ts     where faults may be placed
-//   processes.ts  which come and go                        members/     who has the members of the cluster change
-//   callers.ts    clients and what they call               invariants/  what is checked after every step
-//   weather.ts, client-network.ts: frames on their way     disk-image.ts  what a disk must hold after a crash
-//   doors.ts      what serves clients in a replica         http-client.ts   exactly once over HTTP
-//   recovery.ts   the end, when all must be well again      services.ts  watches, locks, keys that expire
-//   linearizability/  what clients heard, checked          main.ts      the command line; jobs.ts: many seeds
+// A run has two phases. The safety phase injects faults, and checks the invariants after every event. The liveness
+// phase heals at least a quorum, and checks that the cluster converges, serves requests and has all acknowledged
+// writes.
 //
-// Here: one run. First things go wrong for a while (safety: nothing forbidden happens); then a majority is mended (liveness:
-// everything converges, serves, and holds what was acknowledged).
+// - main.ts, jobs.ts: the command line, and parallel runs of many seeds
+// - options.ts: the options that a seed determines
+// - cluster.ts, node.ts, disk.ts, process-supervisor.ts: the nodes, their disks and their processes
+// - client-network.ts, listeners.ts: the path from a client to a node
+// - workload-runner.ts, workload.ts, http-client.ts: the clients and their calls
+// - coordination-workload.ts: watches, locks and TTLs
+// - faults/, fault-budget.ts: the faults, and the limits on destructive ones
+// - members/: simulated operators who change membership and placement
+// - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
+// - liveness-phase.ts: the second phase
+// - linearizability/: the checker for the clients' history
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
 import { Chance } from '../../ts/simulation/chance.js';
 import { Trace } from '../../ts/simulation/trace.js';
@@ -45,7 +50,7 @@ import { Workload } from './workload.js';
 
 export interface Outcome {
   readonly seed: number;
-  /** null: all was well. */
+  /** The first violation or error. Null if there was none. */
   readonly finding: Error | null;
   readonly events: number;
   readonly simulatedMs: number;
@@ -54,21 +59,21 @@ export interface Outcome {
   readonly faults: number;
   readonly spans: Spans;
   readonly hash: string;
-  /** One; two when the cluster was made anew. */
+  /** One history, or two if the cluster was recreated. */
   readonly chapters: readonly Chapter[];
 }
 
-/** What clients asked of one cluster, and heard. */
+/** The operations that clients ran against one cluster. */
 export interface Chapter {
   readonly history: History;
-  /** Over several shards: revisions rise for each key alone. */
+  /** Whether the cluster may have several shards, in which case revisions increase only per key. */
   readonly isSharded: boolean;
-  /** The same, with what the log tells of writes that nobody was told of. */
+  /** The same history, with unknown outcomes resolved from the log. */
   readonly settled: History;
 }
 
 const START_MS = 300;
-/** How long the shards of a cluster that was made anew split and move. */
+/** How long the shards of a recreated cluster are split and moved. */
 const PLACING_MS = 5_000;
 
 export class Simulation implements Stage {
@@ -80,7 +85,7 @@ export class Simulation implements Stage {
   readonly callers: Callers;
   readonly trace: Trace;
   onEvent: ((event: RunEvent) => void) | undefined;
-  // Of the cluster that there is now.
+  // The next four fields are replaced when the cluster is recreated.
   atlas: Atlas;
   history: HistoryRecorder;
   watch = new Watch();
@@ -121,11 +126,11 @@ export class Simulation implements Stage {
         came: (holding, origin) => this.watch.came(holding, origin),
         born: (holding, birth) => this.watch.born(holding, birth),
         history: (group, index, term) => this.watch.history(group, index, term),
-        submitted: (holding, submission) => this.watch.submitted(holding, submission),
+        onSubmit: (holding, submission) => this.watch.onSubmit(holding, submission),
         started: (holding, recovered) => this.watch.started(holding, recovered),
         stopping: (replica) => this.clients.stopping(replica),
         log: (replica, line, fields) => {
-          this.trace.line(`replica ${replica.id}: ${line}`);
+          this.trace.line(`node ${replica.id}: ${line}`);
           if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
         },
       },
@@ -254,7 +259,7 @@ export class Simulation implements Stage {
     return this.callers.ids;
   }
 
-  // ---- a run
+  // ---- Running
 
   async run(): Promise<Outcome> {
     const { time } = this.cluster;
@@ -314,11 +319,11 @@ export class Simulation implements Stage {
       this.later(this.chance.between(0, START_MS), () => this.#processes.start(replica));
   }
 
-  /** The cluster is deleted, and another one made in the same place, while the clients live on. */
+  /** Deletes the cluster and creates a new one at the same addresses, while the clients keep running. */
   async #makeAnew(): Promise<void> {
     this.#endChapter();
     this.watch.check();
-    this.trace.note('the cluster is made anew');
+    this.trace.note('the cluster is recreated');
     this.report({ event: 'cluster-recreated' });
     await this.cluster.renew();
     this.history = new HistoryRecorder();
@@ -347,7 +352,7 @@ export class Simulation implements Stage {
     await closing;
   }
 
-  /** What the run itself has to notice at a replica that did something. */
+  /** Updates the simulator's bookkeeping after a node has processed an event, and handles the node's failure. */
   #look(replica: Replica): void {
     const { host, raft } = replica;
     if (raft !== null) replica.conf = raft.conf;
@@ -359,7 +364,7 @@ export class Simulation implements Stage {
     this.#processes.failed(replica);
   }
 
-  // ---- Stage
+  // ---- SimulationContext
 
   now(): number {
     return this.cluster.time.now();

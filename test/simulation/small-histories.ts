@@ -1,4 +1,4 @@
-// Small histories that several tests put together.
+// Operations from which several tests build their histories.
 import { by } from './history-makers.js';
 import { ok } from './illegal.js';
 

@@ -1,4 +1,4 @@
-// How much of a run went over several shards.
+// Counts the cross-shard operations of a run, to show that the simulator exercises them.
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import type { Applied } from './fates.js';
 import { isBackup } from './http-requests.js';
@@ -23,7 +23,7 @@ export function count(spans: Spans, span: Span, by = 1): void {
   spans[span] = (spans[span] ?? 0) + by;
 }
 
-/** A call that was answered. */
+/** Counts a successful call if its keys are in more than one shard. */
 export function countCall(spans: Spans, input: Input, isHttp: boolean, groupOf: (key: string) => number): void {
   const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
   if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;

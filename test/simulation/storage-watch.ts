@@ -1,7 +1,7 @@
-/** Is told what is written to the storage of a replica. */
+/** Observes the calls to a node's storage. */
 export interface StorageWatch {
-  /** Records that are going to be submitted, valid during the call. */
+  /** Called with records that are submitted to the WAL. The buffer is valid only during the call. */
   records(slab: Uint8Array, start: number, end: number): void;
-  /** There is work for the disk. */
+  /** Called when the simulated disk has new work. */
   busy(): void;
 }

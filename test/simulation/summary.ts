@@ -1,10 +1,10 @@
 import type { Result } from './run-seed.js';
 import { count, SPANS, type Spans } from './spans.js';
 
-/** Of each kind, in all runs together. */
+/** The minimum number of cross-shard operations of each kind, over all runs. */
 const SPANS_MIN = 10;
 
-/** What many runs did, so that none of them idles unseen. */
+/** Aggregates the statistics of many runs, and detects runs that did too little to be meaningful. */
 export class Summary {
   seeds = 0;
   #events = 0;
@@ -27,19 +27,20 @@ export class Summary {
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
-    if (!spans.loans) this.#operations.push(operations); // the others are shorter, and judged by their spans
+    // Runs with cross-shard transactions are shorter, so their cross-shard counts are checked instead.
+    if (!spans.loans) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
   }
 
-  /** What the runs did too little of to mean anything; '' when they did enough. */
+  /** Describes what the runs did not exercise enough. Empty if their coverage is sufficient. */
   get idle(): string {
     const rare = SPANS.filter((span) => (this.#spans[span] ?? 0) < SPANS_MIN);
-    if (rare.length > 0) return `too few over several shards: ${rare.join(', ')}`;
+    if (rare.length > 0) return `too few cross-shard operations of these kinds: ${rare.join(', ')}`;
     const least = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
     const enough = [operations, elections, faults].every((median, i) => median >= (least[i] ?? 0));
-    return enough ? '' : `a median run has ${operations} operations, ${elections} elections and ${faults} faults`;
+    return enough ? '' : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
   }
 
   get #medians(): number[] {
@@ -51,12 +52,12 @@ export class Summary {
       return Math.round((value * 1_000) / ms).toLocaleString('en');
     }) as [(value: number) => string, (value: number) => string];
     const [operations, elections, faults] = this.#medians;
-    const simulated = `${perSecond(this.#simulatedMs / 1_000)} simulated seconds a second and process`;
-    const speed = `${perCore(this.#events)} events a second of a processor's time`;
+    const simulated = `${perSecond(this.#simulatedMs / 1_000)} simulated seconds per second per process`;
+    const speed = `${perCore(this.#events)} events per CPU second`;
     const { seed, cpuMs } = this.#slowest;
-    const cost = `a seed takes ${seconds(medianOf(this.#seedMs))} of it (median), seed ${seed} the most, ${seconds(cpuMs)}`;
+    const cost = `CPU time per seed: median ${seconds(medianOf(this.#seedMs))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
     const spans = SPANS.map((span) => `${this.#spans[span] ?? 0} ${span}`).join(', ');
-    return `${simulated}, ${speed}; ${cost}; of each seed (median) ${operations} operations (of seeds without loans), ${elections} elections, ${faults} faults; over several shards, in all: ${spans}`;
+    return `${simulated}, ${speed}; ${cost}; median per seed: ${operations} operations (seeds without cross-shard transactions), ${elections} elections, ${faults} faults; cross-shard totals: ${spans}`;
   }
 }
 

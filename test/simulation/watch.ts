@@ -1,4 +1,4 @@
-// Who looks whether all is well, after every step, and what they are told.
+// Dispatches the events of a run to the invariants, and records the first violation.
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { GroupBirth } from '../../ts/storage/index.js';
@@ -11,7 +11,7 @@ import type { Replica } from './replica.js';
 import { EVERYTHING } from './scope.js';
 import { asking, GroupWorld, type Invariant } from './world.js';
 
-/** What went wrong, in one line that begins with the invariant's name. */
+/** A violated invariant. The message starts with the invariant's name. */
 export class Finding extends Error {
   readonly invariant: string;
 
@@ -24,21 +24,21 @@ export class Finding extends Error {
 const LOOK_EVERY = 64;
 
 export class Watch implements HoldingsWatch {
-  /** The first one. */
+  /** The first violation, or null if there was none. */
   finding: Finding | null = null;
-  /** Behind the invariants, for each node to which something has happened. */
+  /** Called for each active node after its invariants were checked. */
   onChecked: ((replica: Replica) => void) | null = null;
   readonly #first: GroupWorld;
   readonly #worlds = new Map<number, GroupWorld>();
   readonly #invariants: readonly Invariant[];
-  readonly #stepped: ReturnType<typeof asking<'stepped'>>;
-  /** Each once; nearly always one. */
+  readonly #afterEventHooks: ReturnType<typeof asking<'afterEvent'>>;
+  /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
   readonly #touched: Replica[] = [];
   #steps = 0;
 
   constructor() {
     this.#invariants = OF_THE_CLUSTER.map((make) => make(this));
-    this.#stepped = asking(this.#invariants, 'stepped');
+    this.#afterEventHooks = asking(this.#invariants, 'afterEvent');
     this.#first = this.#begin(DEFAULT_GROUP, { origin: null, scope: EVERYTHING, committed: [] });
   }
 
@@ -52,17 +52,17 @@ export class Watch implements HoldingsWatch {
     this.finding ??= new Finding(invariant, what);
   }
 
-  /** These are nodes of the cluster, or are going to be. */
+  /** Registers current or future nodes of the cluster. */
   add(...nodes: readonly Replica[]): void {
     for (const { holdings } of nodes) this.#first.holdings.push(holdings.first);
   }
 
-  /** Each with what was committed in it. */
+  /** The checkers of all groups, each with its committed log. */
   get groups(): readonly GroupWorld[] {
     return [...this.#worlds.values()];
   }
 
-  /** The group that has this key; or that had it last, if the one that it was parted off to has never been anywhere. */
+  /** Returns the group that owns the key. If a split child has no replica yet, returns its parent. */
   groupOf(key: string): number {
     const digits = Buffer.from(key).toString('hex');
     let world: GroupWorld | undefined = this.#first;
@@ -75,7 +75,7 @@ export class Watch implements HoldingsWatch {
     if (!this.#touched.includes(replica)) this.#touched.push(replica);
   }
 
-  // ---- HoldingsWatch
+  // ---- ReplicaObserver
 
   came(holding: Holding, origin: Origin | null): void {
     const world = this.#worlds.get(holding.group) ?? this.#bornOf(holding, origin);
@@ -84,17 +84,17 @@ export class Watch implements HoldingsWatch {
 
   born(holding: Holding, birth: GroupBirth): void {
     for (const invariant of this.#invariants) invariant.born?.(holding, birth);
-    this.#worlds.get(birth.parent)?.looked(holding.node.holdings.find(birth.parent) ?? holding);
-    this.#worlds.get(birth.group)?.looked(holding);
+    this.#worlds.get(birth.parent)?.deepCheck(holding.node.holdings.find(birth.parent) ?? holding);
+    this.#worlds.get(birth.group)?.deepCheck(holding);
   }
 
-  /** A group begins with all that its parent had committed up to the split. */
+  /** Creates the checker of a split child, whose committed log starts as the parent's log up to the split. */
   #bornOf({ group, node }: Holding, origin: Origin | null): GroupWorld {
     const parent = this.#worlds.get(origin?.parent ?? 0);
     const committed = parent?.committed.slice(0, origin?.index) ?? [];
     const scope = parent?.partedWith(group) ?? EVERYTHING;
     if (origin === null || committed.length < origin.index || committed.at(-1)?.term !== origin.term)
-      this.fail('SplitAlike', `${node.id} has a replica of group ${group}, which no committed split has made`);
+      this.fail('SplitAlike', `node ${node.id} has a replica of group ${group}, which no committed split created`);
     return this.#begin(group, { origin, scope, committed });
   }
 
@@ -102,24 +102,24 @@ export class Watch implements HoldingsWatch {
     this.#worlds.get(holding.group)?.started(holding, recovered);
   }
 
-  /** As some disk has had them: what a snapshot that ends with this entry stands for. */
+  /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
   history(group: number, index: number, term: number): readonly Head[] {
     for (const { image, lost } of this.#worlds.get(group)?.holdings ?? []) {
       for (const known of [image, lost]) if (known?.log[index - 1]?.term === term) return known.log.slice(0, index);
     }
     this.fail(
       'StateMachineSafety',
-      `group ${group} begins behind ${term}/${index} somewhere, an entry that nobody had`,
+      `a replica of group ${group} starts after entry ${index} of term ${term}, which no replica has written`,
     );
     return [];
   }
 
-  submitted(holding: Holding, submission: Submission): void {
-    this.#worlds.get(holding.group)?.submitted(holding, submission);
-    for (const invariant of this.#invariants) invariant.submitted?.(holding, submission);
+  onSubmit(holding: Holding, submission: Submission): void {
+    this.#worlds.get(holding.group)?.onSubmit(holding, submission);
+    for (const invariant of this.#invariants) invariant.onSubmit?.(holding, submission);
   }
 
-  // ---- what travels
+  // ---- Client and peer traffic
 
   asked(connection: object, frame: Uint8Array): void {
     for (const invariant of this.#invariants) invariant.asked?.(connection, frame);
@@ -133,19 +133,19 @@ export class Watch implements HoldingsWatch {
     for (const invariant of this.#invariants) invariant.applied?.(batch);
   }
 
-  /** A frame leaves. */
+  /** Called when a node sends a frame to a peer. */
   sent(from: Replica, frame: Uint8Array): void {
     if (!isRaftFrame(frame)) return;
     for (const { group, message } of messagesOf(frame)) {
       const holding = from.holdings.find(group);
-      if (holding !== undefined) this.#worlds.get(group)?.sent(holding, message);
-      else this.fail('GoneForGood', `${message.type} of ${message.from}, which has no replica of group ${group}`);
+      if (holding !== undefined) this.#worlds.get(group)?.onSend(holding, message);
+      else this.fail('GoneForGood', `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`);
     }
   }
 
-  // ---- looking
+  // ---- Checks
 
-  /** After every event. @throws Finding */
+  /** Checks the nodes that ran since the last call. Called after every event. Throws the first Violation. */
   check(): void {
     if (this.#touched.length > 0) {
       for (const replica of this.#touched) {
@@ -157,7 +157,7 @@ export class Watch implements HoldingsWatch {
     if (this.finding !== null) throw this.finding;
   }
 
-  /** All that costs more, now. @throws Finding */
+  /** Runs the expensive checks on these nodes now. Throws the first Violation. */
   look(replicas: readonly Replica[]): void {
     for (const replica of replicas) this.#look(replica);
     if (this.finding !== null) throw this.finding;
@@ -167,19 +167,21 @@ export class Watch implements HoldingsWatch {
     if (replica.host === null || replica.node === null) return;
     for (const holding of replica.holdings.all) {
       if (holding.raft === null) continue;
-      this.#worlds.get(holding.group)?.stepped(holding);
-      for (const invariant of this.#stepped) invariant.stepped(holding);
+      this.#worlds.get(holding.group)?.afterEvent(holding);
+      for (const invariant of this.#afterEventHooks) invariant.afterEvent(holding);
     }
     if (++this.#steps % LOOK_EVERY === 0) this.#look(replica);
   }
 
-  /** The storage may have failed, or finished something, since the replica asked it last: the image knows as much afterwards. */
+  /**
+   * Polls the storage first, because it may have failed or completed writes that the disk image does not reflect yet.
+   */
   #look(replica: Replica): void {
     if (replica.failed !== null || replica.storage === null || replica.storage.poll().failed !== 0) return;
     for (const holding of replica.holdings.all) {
       if (holding.isGone) continue;
-      this.#worlds.get(holding.group)?.looked(holding);
-      for (const invariant of this.#invariants) invariant.looked?.(holding);
+      this.#worlds.get(holding.group)?.deepCheck(holding);
+      for (const invariant of this.#invariants) invariant.deepCheck?.(holding);
     }
   }
 }

@@ -3,9 +3,10 @@ import { batchesOf, headsOf } from './disk-image.js';
 import type { Holdings } from './holdings.js';
 import type { StorageWatch } from './storage-watch.js';
 
-/** Of a record, in its header. */
+/** The offset of the group id in a record's header. */
 const GROUP_AT = 12;
 
+/** Wraps the WAL to report each submission to the replica tracker, and to wake the simulated disk. */
 export class WatchedLog implements LogStore {
   readonly #inner: LogStore;
   readonly #holdings: Holdings;
@@ -35,7 +36,7 @@ export class WatchedLog implements LogStore {
     const group = count > 0 ? of : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_AT, true);
     this.#watch.records(slab, start, end);
     const hard = count === 0 ? null : { term, vote, commit };
-    this.#holdings.submitted(group, {
+    this.#holdings.onSubmit(group, {
       ticket,
       hard,
       heads: headsOf(slab, start, end),

@@ -1,6 +1,7 @@
 import type { GroupPlace, OpenLoan, StateMachine } from '../../ts/storage/index.js';
 import type { StorageWatch } from './storage-watch.js';
 
+/** Wraps the state machine to wake the simulated disk whenever a call queues background work. */
 export class WatchedMachine implements StateMachine {
   readonly #inner: StateMachine;
   readonly #watch: StorageWatch;

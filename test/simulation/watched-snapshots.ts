@@ -3,14 +3,17 @@ import type { Awaited } from './awaited.js';
 import type { Holdings } from './holdings.js';
 import type { StorageWatch } from './storage-watch.js';
 
+/** Wraps the snapshot store to report installations to the replica tracker, and to wake the simulated disk. */
 export class WatchedSnapshots implements SnapshotStore {
-  /** The power has failed: whoever is closed afterwards gives back what is gone. */
+  /**
+   * Set by a simulated crash. Later attempts to release streams and snapshots are ignored, as those no longer exist.
+   */
   ended = false;
   readonly #inner: SnapshotStore;
   readonly #holdings: Holdings;
   readonly #awaited: Awaited;
   readonly #watch: StorageWatch;
-  readonly #installing = new Map<number, number>(); // group to index
+  readonly #installing = new Map<number, number>(); // group id to snapshot index
 
   constructor(inner: SnapshotStore, holdings: Holdings, awaited: Awaited, watch: StorageWatch) {
     this.#inner = inner;
@@ -19,7 +22,10 @@ export class WatchedSnapshots implements SnapshotStore {
     this.#watch = watch;
   }
 
-  /** Nothing is applied while a snapshot is being installed: when as much is applied, it is. */
+  /**
+   * Detects finished installations. Apply pauses during one, so it is done when the applied index reaches the
+   * snapshot's.
+   */
   look(machine: StateMachine): void {
     if (this.#installing.size === 0) return;
     for (const [group, index] of this.#installing) {

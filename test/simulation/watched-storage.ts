@@ -1,4 +1,5 @@
-// The native storage of one replica, stepped at the pace of a simulated disk, with everything that is written told to somebody.
+// Wraps a node's storage engine, so that the simulator sees every write and can step the engine at a simulated disk's
+// pace.
 
 import type { EraftError } from '../../ts/base/errors.js';
 import type {

@@ -1,15 +1,15 @@
-// One TCP connection between a client and a replica: in order, and broken without a word at times.
+// A simulated TCP connection between a client and a node. It delivers in order, and can break silently.
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Replica } from './replica.js';
 
 export interface WireOptions {
   readonly time: VirtualTime;
-  /** One way; ms. */
+  /** Draws a one-way latency. */
   readonly latencyMs: () => number;
-  /** Does nothing pass between them now? */
+  /** Returns whether the client is currently partitioned from the node. */
   readonly isCut: (client: number, replica: number) => boolean;
   readonly client: number;
-  /** Of the client's process. */
+  /** The clock of the client's process. */
   readonly clock: ProcessClock;
   readonly replica: Replica;
 }
@@ -17,10 +17,10 @@ export interface WireOptions {
 export abstract class Wire {
   readonly client: number;
   readonly replica: Replica;
-  /** For the client. */
+  /** Whether the client's side is closed. */
   protected over = false;
   protected readonly clock: ProcessClock;
-  /** The process that accepted it. */
+  /** The clock of the process that accepted the connection. It also identifies that process. */
   protected process: ProcessClock | null = null;
   readonly #o: WireOptions;
   #lost = false;
@@ -34,20 +34,22 @@ export abstract class Wire {
     this.replica = options.replica;
   }
 
-  /** The client learns that nothing comes any more. Once. */
+  /** Notifies the client that the connection is broken. Has no effect after the first call. */
   abstract break(why: string): void;
 
-  /** What met a cut is lost, and with it the connection. */
+  /** Breaks the connection if a partition dropped any of its data. */
   noticeLoss(): void {
-    if (this.#lost) this.break('reset after a silence');
+    if (this.#lost) this.break('connection timed out');
   }
 
-  /** @param there - whoever runs there now */
+  /**
+   * Breaks the connection if the process that accepted it is not that of `currentNode`, which now runs on the machine.
+   */
   noticeRestart(there: Replica): void {
     if (this.process !== null && this.process !== there.clock) this.back(() => this.break('reset by peer'));
   }
 
-  /** Runs this in the process that listens at the replica now. */
+  /** Connects to the node, and runs `accept` in its current process. Breaks the connection if the node is down. */
   protected dial(accept: () => void): void {
     this.#there(() => {
       const { node, clock } = this.replica;
@@ -60,7 +62,9 @@ export abstract class Wire {
     });
   }
 
-  /** Runs this in the process that accepted; if that has ended, the connection breaks as soon as another one is up. */
+  /**
+   * Runs `run` in the process that accepted the connection. If another process has replaced it, the connection breaks.
+   */
   protected toProcess(run: () => void): void {
     this.#there(() => {
       const { clock, node } = this.replica;
@@ -69,7 +73,7 @@ export abstract class Wire {
     });
   }
 
-  /** Runs this in the client's process, while the connection lasts. */
+  /** Runs `run` in the client's process, unless the connection is closed by then. */
   protected back(run: () => void): void {
     const { time, latencyMs } = this.#o;
     this.#lastBack = Math.max(this.#lastBack, time.now() + latencyMs());
@@ -82,7 +86,9 @@ export abstract class Wire {
     );
   }
 
-  /** The replica notices that the client has left, through a cut as well: its front asks those who are silent. */
+  /**
+   * Runs `run` in the server's process, even across a partition, because a real server detects dead clients with pings.
+   */
   protected leave(noticed: () => void): void {
     const { time, latencyMs } = this.#o;
     time.at(time.now() + latencyMs(), () => {

@@ -1,4 +1,4 @@
-// What clients ask of the cluster: operations of every kind on few keys, each written value unlike any other.
+// Generates client requests: operations of every kind on a few keys, in which every written value is unique.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Chance } from '../../ts/simulation/chance.js';
@@ -7,36 +7,38 @@ import { writtenBy } from './linearizability/tasks.js';
 
 export type Store = KeyValue<string, string>;
 
-/** One call: what the checker is told of it, and how it is made. */
+/** One request: its description for the history, and the function that performs it. */
 export interface Task {
   readonly input: Input;
   readonly call: (store: Store) => Promise<Output>;
 }
 
-/** What one caller knows by now. */
+/** The state that a caller keeps between calls. */
 export interface Memory {
-  /** The highest revision that an answer told. */
+  /** The highest revision in any response so far. */
   revision: number;
 }
 
-/** What a workload is drawn from. */
 export interface WorkloadOptions {
-  /** Of each kind. */
+  /** The number of keys of each kind: registers, lists and numbers. */
   readonly keys: number;
-  /** Share of all calls. */
+  /** The fraction of calls that are reads. */
   readonly reads: number;
   readonly valueBytes: number;
-  /** Over 0: there may be several shards. What a limited deletion over these did to one key, nobody could tell. */
+  /**
+   * A positive value means that there may be several shards. Range deletions then have no limit, because the effect of
+   * a limited one on a single key cannot be checked.
+   */
   readonly placeEveryMs?: number;
 }
 
 const SCAN_LIMIT = 4;
-/** Share of the reads that ask for everything. */
+/** The fraction of reads that read all keys. */
 const ALL = 0.02;
-/** With shards: share of the calls that are made to span them, besides those that happen to. */
+/** With shards, the fraction of calls that deliberately span several of them. */
 const WIDE = 0.25;
 
-/** Keys with a tilde lie between those of the workload, and belong to others. */
+/** Returns whether the entry belongs to this workload. Keys with a tilde belong to coordination-workload.ts. */
 export function isOfWorkload({ key }: Seen): boolean {
   return key?.includes('~') !== true;
 }
@@ -45,9 +47,9 @@ export class Workload {
   readonly #options: WorkloadOptions;
   readonly #chance: Chance;
   #made = 0;
-  /** The transaction that was answered last. */
+  /** The most recent successful transaction. */
   #latest: { readonly keys: readonly string[]; readonly revision: number } | null = null;
-  /** Conditions that held when keys were last read together. */
+  /** Revision conditions that held at the most recent cross-shard read. */
   #read: readonly Condition[] = [];
 
   constructor(options: WorkloadOptions, chance: Chance) {
@@ -55,7 +57,10 @@ export class Workload {
     this.#chance = chance;
   }
 
-  /** Every key that anything may be written to. Their first letter tells what is done to them. */
+  /**
+   * All keys of the workload. The prefix gives the kind: `r` registers (put), `l` lists (append), `n` numbers
+   * (increment).
+   */
   get keys(): string[] {
     return ['r', 'l', 'n'].flatMap((letter) => Array.from({ length: this.#options.keys }, (_, i) => `${letter}${i}`));
   }
@@ -86,12 +91,12 @@ export class Workload {
     return c.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
   }
 
-  /** What everything is. */
+  /** Returns a request that reads all keys at once. */
   readAll(): Task {
     return get(this.keys, {});
   }
 
-  /** What each of these keys is. */
+  /** Returns one read request for each key that `shouldRead` accepts. */
   readEach(isAsked: (key: string) => boolean): Task[] {
     return this.keys.filter(isAsked).map((key) => get([key], {}));
   }
@@ -100,7 +105,9 @@ export class Workload {
     return (this.#options.placeEveryMs ?? 0) > 0;
   }
 
-  /** Often of what a transaction has just written: its keys may still be on their way back. */
+  /**
+   * Returns a cross-shard read. It often reads the keys of the last transaction, whose locks may still be unresolved.
+   */
   #wideRead(): Task {
     const c = this.#chance;
     if (c.chance(0.1))
@@ -129,12 +136,14 @@ export class Workload {
     return this.#key(this.#chance.pick(['r', 'l', 'n']));
   }
 
-  /** A value that nobody else writes. */
   #value(): string {
     return `${++this.#made}`.padEnd(this.#chance.below(this.#options.valueBytes), '.');
   }
 
-  /** Short, as what it is appended to grows and grows; and to be told apart in what they make. */
+  /**
+   * Returns a unique suffix to append. It is short because lists keep growing, and ends with ';' so that they can be
+   * parsed.
+   */
   #mark(): string {
     return `${++this.#made};`;
   }
@@ -180,7 +189,7 @@ export class Workload {
   }
 
   #increment(): Task {
-    const [key, by] = [this.#key('n'), ++this.#made]; // a sum tells what is in it, or nearly
+    const [key, by] = [this.#key('n'), ++this.#made]; // unique, so a sum mostly reveals its increments
     return { input: { op: 'increment', key, by }, call: (store) => store.increment(key, by) };
   }
 
@@ -194,7 +203,7 @@ export class Workload {
     };
   }
 
-  /** Compares with what is seldom there and changes something all the same: both outcomes happen. */
+  /** Returns a random condition, chosen so that both outcomes occur. */
   #condition(key: string): Condition {
     return this.#chance.chance(0.7)
       ? { key, exists: this.#chance.chance(0.5) }
@@ -290,13 +299,13 @@ function decided(decision: Decided): Output {
   return { failed: decision.failed.map(({ index, current }) => ({ index, current: seen(current) })) };
 }
 
-/** The highest revision that an answer tells. */
+/** Returns the highest revision in a response. */
 export function revisionIn(output: Output): number {
   const revisions = (output.entries ?? []).map((entry) => entry?.revision ?? 0);
   return Math.max(output.revision ?? 0, ...revisions);
 }
 
-/** Notes what an error says of the outcome. @param t - milliseconds, for people. @returns whether it is in doubt */
+/** Records a failed call in the history. Returns whether its outcome is unknown. */
 export function recordFailure(
   history: HistoryRecorder,
   op: number,

@@ -7,78 +7,81 @@ import type { Origin } from './holdings.js';
 import { OF_EACH_GROUP } from './invariants/index.js';
 import { covers, EVERYTHING, parted, type Scope } from './scope.js';
 
-/** An entry that was committed, by its index. */
+/** Identifies the committed entry at some index. */
 export interface Committed {
   readonly term: number;
   readonly crc: number;
 }
 
-/** What the invariants of one group may look at, and whom they tell. */
+/** The state of a group that its invariants can read, and the function with which they report violations. */
 export interface World {
-  /** The split that has made it; null: it was there from the beginning. */
+  /** The split that created the group. Null for the meta group. */
   readonly origin: Origin | null;
-  /** Every replica that the group has had. */
+  /** Every replica that the group has ever had. */
   readonly holdings: readonly Holding[];
-  /** Everything that any replica held to be committed, entry `index` at `index - 1`. */
+  /** All entries that any replica has committed, with entry `index` at `index - 1`. */
   readonly committed: readonly Committed[];
-  /** This is the next one of them. */
+  /** Appends an entry to `committed`. */
   commit(entry: Head): void;
-  /** The keys that the group has when all up to this entry is applied. */
+  /** Returns the group's key range after entry `index` is applied. */
   scopeAt(index: number): Scope;
   fail(invariant: string, what: string): void;
 }
 
 /**
- * One invariant. Its methods are called as things happen; none throws, none changes anything. What it keeps, it keeps over
- * restarts: promises outlive processes.
+ * An invariant, as a set of optional hooks. A hook does not throw and does not affect the run. An invariant keeps its
+ * state across node restarts, because votes and acknowledgements outlive a process.
  */
 export interface Invariant {
-  /** A replica of the group is here that was not. */
+  /** Called when a replica first appears on a node. */
   came?(holding: Holding): void;
-  /** A split was applied that has made it. */
+  /** Called when a node has applied the split that creates this replica. */
   born?(holding: Holding, birth: GroupBirth): void;
-  /** A disk was opened; null: it held nothing of the group. */
+  /** Called when a node has opened its disk. `recovered` is null if the disk has no state for the group. */
   started?(holding: Holding, recovered: Recovered | null): void;
-  submitted?(holding: Holding, submission: Submission): void;
-  /** A message leaves. */
-  sent?(from: Holding, message: Message): void;
-  /** A client sends this frame on a connection of its own. */
+  onSubmit?(holding: Holding, submission: Submission): void;
+  /** Called when a replica sends a Raft message. */
+  onSend?(from: Holding, message: Message): void;
+  /** Called when a client sends a frame. */
   asked?(connection: object, frame: Uint8Array): void;
-  /** A node answers on it, whether the answer arrives or not. */
+  /** Called when a node sends a frame to a client, whether or not it arrives. */
   answered?(connection: object, frame: Uint8Array): void;
-  /** At the end of a run with shards: the logs say so of this batch, named by group, session and sequence. */
+  /** Called after a run with shards for each batch that was applied. `batch` has the form `group/session/sequence`. */
   applied?(batch: string): void;
-  /** Something happened at this node, which is up. */
-  stepped?(holding: Holding): void;
-  /** The same, now and then, while its storage is well: for what costs more. */
-  looked?(holding: Holding): void;
+  /** Called after every event on the replica's node, while the node is up. */
+  afterEvent?(holding: Holding): void;
+  /**
+   * Called periodically while the node's storage is healthy, for checks that are too expensive to run after every
+   * event.
+   */
+  deepCheck?(holding: Holding): void;
 }
 
-type Question = Exclude<keyof Invariant, 'came' | 'born' | 'started'>;
+type Question = keyof Invariant;
 type Asked<Q extends Question> = Invariant & Required<Pick<Invariant, Q>>;
 
-/** Those that have something to say to it: the same few questions are put after every event. */
+/** Returns the invariants that implement `hook`. Callers filter once, because some hooks run after every event. */
 export function asking<Q extends Question>(invariants: readonly Invariant[], question: Q): readonly Asked<Q>[] {
   return invariants.filter((invariant): invariant is Asked<Q> => invariant[question] !== undefined);
 }
 
-/** One group, with all that must always be true of it. */
+/** Runs the invariants of one group, and tracks its committed log and key range. */
 export class GroupWorld implements World {
   readonly group: number;
   readonly origin: Origin | null;
   readonly holdings: Holding[] = [];
   readonly committed: Committed[];
   readonly #fail: World['fail'];
-  /** The keys that it has from each of these entries on. */
+  /** The group's key ranges over time, each with the index from which it applies. */
   readonly #scopes: { readonly from: number; readonly scope: Scope }[];
   readonly #off = new Map<number, Scope>();
   readonly #all: readonly Invariant[];
-  readonly #submitted: readonly Asked<'submitted'>[];
-  readonly #sent: readonly Asked<'sent'>[];
-  readonly #stepped: readonly Asked<'stepped'>[];
-  readonly #looked: readonly Asked<'looked'>[];
+  readonly #submitHooks: readonly Asked<'onSubmit'>[];
+  readonly #sendHooks: readonly Asked<'onSend'>[];
+  readonly #afterEventHooks: readonly Asked<'afterEvent'>[];
+  readonly #deepCheckHooks: readonly Asked<'deepCheck'>[];
 
-  /** @param committed - what led up to it in the group that it was a part of */
+  /** A split child receives the parent's log up to the split as `committed`. */
   constructor(
     group: number,
     { origin, scope, committed }: Pick<GroupWorld, 'origin' | 'committed'> & { readonly scope: Scope },
@@ -91,14 +94,14 @@ export class GroupWorld implements World {
     this.#fail = fail;
     const all = OF_EACH_GROUP.map((make) => make(this));
     this.#all = all;
-    this.#submitted = asking(all, 'submitted');
-    this.#sent = asking(all, 'sent');
-    this.#stepped = asking(all, 'stepped');
-    this.#looked = asking(all, 'looked');
+    this.#submitHooks = asking(all, 'onSubmit');
+    this.#sendHooks = asking(all, 'onSend');
+    this.#afterEventHooks = asking(all, 'afterEvent');
+    this.#deepCheckHooks = asking(all, 'deepCheck');
   }
 
   fail(invariant: string, what: string): void {
-    this.#fail(invariant, this.group === DEFAULT_GROUP ? what : `of group ${this.group}, ${what}`);
+    this.#fail(invariant, this.group === DEFAULT_GROUP ? what : `in group ${this.group}, ${what}`);
   }
 
   commit({ index, term, crc, split }: Head): void {
@@ -109,12 +112,12 @@ export class GroupWorld implements World {
     this.#off.set(split.group, parts.off);
   }
 
-  /** The keys that another group has from this one; undefined: there is no such split. */
+  /** Returns the range that a split gave to the child `group`, or undefined if there was no such split. */
   partedWith(group: number): Scope | undefined {
     return this.#off.get(group);
   }
 
-  /** The group that has this key from this one, as the last split says; 0: there is none. */
+  /** Returns the child to which a split moved this key, or 0 if there is none. */
   heirOf(key: string): number {
     return [...this.#off].find(([, scope]) => covers(scope, key))?.[0] ?? 0;
   }
@@ -130,19 +133,19 @@ export class GroupWorld implements World {
     for (const invariant of this.#all) invariant.started?.(holding, recovered);
   }
 
-  submitted(holding: Holding, submission: Submission): void {
-    for (const invariant of this.#submitted) invariant.submitted(holding, submission);
+  onSubmit(holding: Holding, submission: Submission): void {
+    for (const invariant of this.#submitHooks) invariant.onSubmit(holding, submission);
   }
 
-  sent(from: Holding, message: Message): void {
-    for (const invariant of this.#sent) invariant.sent(from, message);
+  onSend(from: Holding, message: Message): void {
+    for (const invariant of this.#sendHooks) invariant.onSend(from, message);
   }
 
-  stepped(holding: Holding): void {
-    for (const invariant of this.#stepped) invariant.stepped(holding);
+  afterEvent(holding: Holding): void {
+    for (const invariant of this.#afterEventHooks) invariant.afterEvent(holding);
   }
 
-  looked(holding: Holding): void {
-    for (const invariant of this.#looked) invariant.looked(holding);
+  deepCheck(holding: Holding): void {
+    for (const invariant of this.#deepCheckHooks) invariant.deepCheck(holding);
   }
 }

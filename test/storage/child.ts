@@ -1,4 +1,5 @@
-// A process of its own with an open storage: how it goes on and ends is the argument.
+// The child process of life-cycle.test.ts. It opens the storage engine, and then exits in the way that its `scenario`
+// argument selects.
 import { Worker } from 'node:worker_threads';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { GROUP, Held, puts } from '../support/storage.js';
@@ -10,7 +11,7 @@ function say(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
-/** Work under way on every thread: log, apply, reads, flush. */
+/** Opens the storage engine and starts work on every thread: WAL writes, apply, reads and a flush. */
 async function busy(): Promise<Held> {
   const held = await Held.open({ dir, inlineBytesMax: 0 });
   for (let n = 0; n < 200; n++) held.submit(puts({ [`key-${n}`]: 'x'.repeat(1000) }));
@@ -31,7 +32,7 @@ switch (how) {
   case 'exit-opening': {
     void Held.open({ dir });
     say('open');
-    setImmediate(() => process.exit(0)); // while another thread formats the folder
+    setImmediate(() => process.exit(0)); // Exits while another thread is initializing the data directory.
     break;
   }
   case 'exit-closing': {
@@ -41,7 +42,7 @@ switch (how) {
     break;
   }
   case 'idle': {
-    await busy(); // nothing is awaited any more: the process ends by itself
+    await busy(); // No call is pending after this, so the process must exit on its own.
     say('open');
     break;
   }
@@ -60,7 +61,7 @@ switch (how) {
     const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, how: 'stay' } });
     worker.once('message', async () => {
       await worker.terminate();
-      const held = await Held.open({ dir }); // let go with its thread
+      const held = await Held.open({ dir }); // Terminating the worker has released the directory lock.
       say(`reopened ${held.index > 0}`);
       process.exit(0);
     });

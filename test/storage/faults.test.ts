@@ -1,4 +1,5 @@
-// Damaged files, failing disks, lost power: refused or survived, never silently wrong.
+// Tests corrupt files, I/O errors and power loss. The storage engine must either recover or report an error, and never
+// return wrong data.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -34,7 +35,7 @@ async function filled(dir: string): Promise<void> {
   await held.close();
 }
 
-test('a flipped bit in acknowledged entries is damage, named and left alone', async (t) => {
+test('a bit flip in acknowledged entries fails the open and leaves the file unchanged', async (t) => {
   const dir = folder(t);
   await filled(dir);
   const log = join(dir, 'log');
@@ -50,14 +51,14 @@ test('a flipped bit in acknowledged entries is damage, named and left alone', as
   damaged[at] = (damaged[at] ?? 0) ^ 1;
   writeFileSync(segment, damaged);
   await assert.rejects(Held.open({ dir }), goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
-  assert.deepEqual(readFileSync(segment), damaged, 'nothing was repaired behind our back');
+  assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
   const held = await Held.open({ dir });
   assert.equal(held.peek('key-7') ?? 'value-7', 'value-7');
   await held.close();
 });
 
-test('a damaged store is refused', async (t) => {
+test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = folder(t);
   await filled(dir);
   const store = join(dir, 'store');
@@ -66,14 +67,14 @@ test('a damaged store is refused', async (t) => {
   await assert.rejects(Held.open({ dir }), goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
-test('an emptied log under a store that has lived is refused', async (t) => {
+test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = folder(t);
   await filled(dir);
   rmSync(join(dir, 'log'), { recursive: true });
   await assert.rejects(Held.open({ dir }), goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
-test('lost power keeps what was reported durable, and only that is promised', async () => {
+test('after a power loss, every entry that was reported as durable is recovered', async () => {
   for (let seed = 0; seed < 20; seed++) {
     const name = `power-${seed}`;
     const held = await Held.open(simulated(name, seed));
@@ -81,7 +82,8 @@ test('lost power keeps what was reported durable, and only that is promised', as
     for (let n = 0; n < seed; n++) {
       held.submit(puts({ [`key-${n}`]: `value-${n}` }));
       if (n % 3 === 0) held.storage.step();
-      durable = held.storage.poll().durable; // one ticket an entry
+      // Each entry is one submission, so the WAL sequence number equals the index.
+      durable = held.storage.poll().durable;
     }
     held.storage.crash(seed);
     assert.equal(held.storage.poll().failed, 12);
@@ -95,15 +97,15 @@ test('lost power keeps what was reported durable, and only that is promised', as
   }
 });
 
-test('a frame that a power failure tears between its write and its sync is dropped, not reported as damage', async () => {
+test('a frame that is torn by a power loss before its fsync is dropped, not reported as corruption', async () => {
   const lastIndexes = new Set<number>();
   for (let seed = 0; seed < 20; seed++) {
     const name = `torn-${seed}`;
     const held = await Held.open(simulated(name, seed));
     held.submit(puts({ synced: '1' }));
     settle(held.storage);
-    held.submit(puts({ torn: 'x'.repeat(2_000) })); // several sectors, of which any may reach the disk
-    held.storage.failOperation(2, 'power-loss'); // the first operation is the write
+    held.submit(puts({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
+    held.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
     settle(held.storage);
     assert.equal(held.storage.poll().durable, 1);
     held.storage.crash(seed);
@@ -115,7 +117,7 @@ test('a frame that a power failure tears between its write and its sync is dropp
   assert.equal(Math.min(...lastIndexes), 1);
 });
 
-test('a failed write or sync ends the storage, with the reason; it is never retried', async () => {
+test('a failed WAL write fails the storage engine with its cause, and is never retried', async () => {
   const held = await Held.open(simulated('failing', 1));
   held.submit(puts({ a: '1' }));
   settle(held.storage);
@@ -134,7 +136,7 @@ test('a failed write or sync ends the storage, with the reason; it is never retr
   forgetMemory('failing');
 });
 
-/** What a simulated life looks like from outside, step by step. */
+/** Runs a simulated workload with three crashes, and returns the observable state after each step. */
 async function trace(seed: number): Promise<string> {
   const name = `trace-${seed}`;
   const lines: string[] = [];
@@ -158,10 +160,10 @@ async function trace(seed: number): Promise<string> {
 
 test('the same seed gives the same trace', async () => {
   for (const seed of [1, 5, 8]) assert.equal(await trace(seed), await trace(seed), `seed ${seed}`);
-  assert.ok((await trace(1)) !== (await trace(5)), 'the trace shows the seed');
+  assert.ok((await trace(1)) !== (await trace(5)), 'different seeds must give different traces');
 });
 
-test('the controls of a disk in memory: size, rot, what is durable, and a digest', async () => {
+test('the in-memory disk supports a capacity limit, bit rot, durable-state queries and digests', async () => {
   const held = await Held.open(simulated('controls', 1));
   const { storage } = held;
   for (let n = 0; n < 5; n++) held.submit(puts({ [`key-${n}`]: 'value' }));
@@ -195,7 +197,7 @@ test('the controls of a disk in memory: size, rot, what is durable, and a digest
   assert.equal(rotMemory('controls', 1), '');
 });
 
-test('a damaged log opens for repair, and stays damaged until it is said to be whole', async (t) => {
+test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
   const dir = folder(t);
   await filled(dir);
   const log = join(dir, 'log');
@@ -220,7 +222,7 @@ test('a damaged log opens for repair, and stays damaged until it is said to be w
     await held.close();
   }
   const aside = readdirSync(log).find((each) => each.startsWith(name.slice(0, 16)) && each.endsWith('.damaged'));
-  assert.deepEqual(readFileSync(join(log, aside ?? '')), damaged, 'kept for inspection');
+  assert.deepEqual(readFileSync(join(log, aside ?? '')), damaged, 'the corrupt segment must be kept for inspection');
   const held = await Held.open({ dir });
   assert.equal(held.storage.groups()[0]?.damaged, undefined);
   await held.write(puts({ more: 'value' }));

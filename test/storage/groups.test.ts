@@ -1,4 +1,4 @@
-// Groups come and go across the border: split, told, placed, refused where they are not, and removed.
+// Tests the lifecycle of a group across the native boundary: split, key range lookup, wrong-shard errors and removal.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOf } from '../../ts/base/errors.js';
@@ -10,12 +10,12 @@ import { PEEK, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.
 import { folder, framed, GROUP, Held, puts } from '../support/storage.js';
 
 const CONF = Uint8Array.from([1, 2, 3, 4]);
-/** Of a replica: more than 32 bits. */
+/** A node id that needs more than 32 bits. */
 const REPLICA = 7 * 2 ** 32 + 1;
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
-/** Writes the next record, and waits until it is applied. */
+/** Appends a split entry, and waits until it is applied. */
 async function split(held: Held, what: Split): Promise<void> {
   const payload = encodeSplit(what);
   const end = RECORD_HEADER_BYTES + payload.length;
@@ -31,6 +31,10 @@ async function split(held: Held, what: Split): Promise<void> {
   await held.until(() => held.storage.machine.applied(GROUP) >= index);
 }
 
+/**
+ * Reads `key` from `group`. Returns undefined if the read is served from memory, and otherwise the error code of its
+ * response.
+ */
 async function read(held: Held, group: number, key: string): Promise<string | undefined> {
   const scratch = new ReadScratch();
   scratch.add(key);
@@ -42,7 +46,7 @@ async function read(held: Held, group: number, key: string): Promise<string | un
   return errorCodeOf(answer?.status ?? 0);
 }
 
-test('a group splits, the new one is told and placed, and goes again', async (t) => {
+test('a split creates a child group with its own key range, which survives a reopen and can be removed', async (t) => {
   const dir = folder(t);
   let held = await Held.open({ dir });
   assert.equal(held.storage.machine.place(GROUP), null);

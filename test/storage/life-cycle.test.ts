@@ -1,4 +1,5 @@
-// Opening, closing, ending: one opener a folder, and no way to end a process that hangs or crashes it.
+// Tests opening and closing the storage engine. A data directory can be open only once at a time, and no kind of
+// process exit may hang or crash.
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -20,7 +21,7 @@ const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 const open = (dir: string, replica = 1, founders = ''): Promise<Storage> =>
   openStorage({ dir, replica, founders, ...SMALL, onProgress: () => undefined });
 
-/** Runs child.js to its end: [exit code, signal, output]. */
+/** Runs child.js until it exits. Returns its exit code, signal and output. */
 async function run(dir: string, how: string): Promise<[number | null, string | null, string]> {
   const child = spawn(process.execPath, [CHILD, dir, how], { stdio: ['ignore', 'pipe', 'inherit'] });
   let output = '';
@@ -31,14 +32,14 @@ async function run(dir: string, how: string): Promise<[number | null, string | n
   return [code, signal, output.trim()];
 }
 
-test('the defaults open, and close twice', async (t) => {
+test('storage opens with default options, close() is idempotent, and later calls fail with ERAFT_CLOSED', async (t) => {
   const dir = folder(t);
   const storage = await openStorage({ dir, replica: 1, founders: '', onProgress: () => undefined });
   assert.deepEqual([storage.identity.blank, storage.identity.replica, storage.groups().length], [true, 1, 0]);
   assert.match(storage.identity.founders, /^[0-9a-f]{32}$/);
   assert.match(storage.identity.uid, /^[0-9a-f]{16}$/);
   const { logBytes } = storage.poll();
-  assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty log of ${logBytes} bytes`);
+  assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
   await Promise.all([storage.close(), storage.close()]);
   await storage.close();
   assert.equal(storage.poll().failed, 12);
@@ -48,7 +49,7 @@ test('the defaults open, and close twice', async (t) => {
   assert.throws(() => storage.stats(), refused('ERAFT_CLOSED'));
 });
 
-test('two openers in one process, and two that race', async (t) => {
+test('a second open in the same process fails, and exactly one of several concurrent opens succeeds', async (t) => {
   const dir = folder(t);
   const first = await open(dir);
   await assert.rejects(
@@ -64,7 +65,7 @@ test('two openers in one process, and two that race', async (t) => {
   await (await open(dir)).close();
 });
 
-test('two openers in two processes', async (t) => {
+test('a directory that another process has open is locked until that process closes it', async (t) => {
   const dir = folder(t);
   const child = spawn(process.execPath, [CHILD, dir, 'hold'], { stdio: ['pipe', 'pipe', 'inherit'] });
   ended(t, child);
@@ -79,7 +80,7 @@ test('two openers in two processes', async (t) => {
   await (await open(dir)).close();
 });
 
-test('a folder whose opener was killed opens again', async (t) => {
+test('a directory can be opened after the process that had it open was killed', async (t) => {
   const dir = folder(t);
   const child = spawn(process.execPath, [CHILD, dir, 'hold'], { stdio: ['pipe', 'pipe', 'inherit'] });
   await once(child.stdout, 'data');
@@ -88,7 +89,7 @@ test('a folder whose opener was killed opens again', async (t) => {
   await (await open(dir)).close();
 });
 
-test('the folder of another cluster or replica, and of nobody', async (t) => {
+test('opening fails for the directory of another node or cluster, and for a regular file', async (t) => {
   const dir = folder(t);
   const founders = '00112233445566778899aabbccddeeff';
   await (await open(dir, 1, founders)).close();
@@ -104,7 +105,7 @@ test('the folder of another cluster or replica, and of nobody', async (t) => {
   await assert.rejects(open(join(dir, 'a file')), refused('ERAFT_IO', /why: {2}.*\n {2}do: /));
 });
 
-test('options that cannot be are refused with the reason', async (t) => {
+test('invalid options are rejected with the reason', async (t) => {
   const dir = folder(t);
   const wrong = { dir, replica: 1, founders: '', ...SMALL, onProgress: () => undefined };
   await assert.rejects(openStorage({ ...wrong, founders: 'abc' }), refused('ERAFT_CONFIG', /\b32\b/));
@@ -122,19 +123,19 @@ for (const [how, said] of [
   ['worker-terminated', 'reopened true'],
   ['exit-with-worker', 'open'],
 ] as const) {
-  test(`a process ends well with an open storage at work: ${how}`, async (t) => {
+  test(`a process exits cleanly while its storage engine is busy: ${how}`, async (t) => {
     const dir = folder(t);
     assert.deepEqual(await run(dir, how), [0, null, said]);
     if (how === 'worker-exit') return;
     if (how === 'exit-opening') return await (await open(dir)).close();
     const held = await Held.open({ dir });
-    assert.ok(held.index > 0, 'what was durable is there');
+    assert.ok(held.index > 0, 'durable entries must survive the exit');
     await held.write(puts({ after: '1' }));
     await held.close();
   });
 }
 
-/** Not left behind by a failed test. */
+/** Kills `child` after the test, so that a failed test does not leak the process. */
 function ended(t: TestContext, child: ChildProcess): void {
   t.after(() => void child.kill('SIGKILL'));
 }

@@ -1,6 +1,9 @@
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
 
-/** For assert.throws and assert.rejects: an EraftError with this code, and a text that matches. */
+/**
+ * Returns a matcher for `assert.throws` and `assert.rejects` that accepts an `EraftError` with this code and a matching
+ * message.
+ */
 export function refused(code: ErrorCode, message = /./): (error: unknown) => boolean {
   return (error) => {
     if (!EraftError.is(error)) return false;

@@ -1,4 +1,4 @@
-// Each call of the border once across and back, with the bytes that a host would hand over.
+// Tests each call across the native boundary, with the bytes that the multi-Raft layer would pass.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -21,7 +21,7 @@ function readBatch(...keys: string[]): Uint8Array {
   return scratch.frame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
 }
 
-test('a record is sealed, inspected, submitted, durable, applied, answered', async (t) => {
+test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const { log, machine } = held.storage;
   const record = held.record(puts({ a: '1', b: '2' }), puts({ c: '3' }));
@@ -54,7 +54,7 @@ test('a record is sealed, inspected, submitted, durable, applied, answered', asy
   await held.close();
 });
 
-test('inspect names the first bad record, and refuses too little room', async (t) => {
+test('inspect reports the offset of the first invalid record, and rejects an output array that is too small', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const records = Buffer.concat([held.record(puts({ a: '1' })), held.record(), held.record(puts({ b: '2' }))]);
   const first = records.length - held.record(puts({ b: '2' })).length;
@@ -71,7 +71,7 @@ test('inspect names the first bad record, and refuses too little room', async (t
   await held.close();
 });
 
-test('verifyBatch counts commands, and names what is wrong', async (t) => {
+test('verifyBatch returns the command count of a valid batch, and an error code for an invalid one', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const { log } = held.storage;
   const batch = puts({ a: '1', b: '2' });
@@ -84,7 +84,7 @@ test('verifyBatch counts commands, and names what is wrong', async (t) => {
   await held.close();
 });
 
-test('arguments that cannot be are refused, and nothing happens', async (t) => {
+test('invalid arguments are rejected without side effects', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const { log, machine } = held.storage;
   const record = held.record(puts({ a: '1' }));
@@ -97,14 +97,14 @@ test('arguments that cannot be are refused, and nothing happens', async (t) => {
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), bad);
   assert.throws(() => log.truncate(GROUP, Number.NaN), bad);
   assert.throws(() => machine.apply(GROUP, -1, true, true), bad);
-  assert.throws(() => machine.read(GROUP, record, 0, 8, record, 8), bad, 'input and output share memory');
+  assert.throws(() => machine.read(GROUP, record, 0, 8, record, 8), bad, 'overlapping input and output must be rejected');
   assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), bad);
   assert.equal(held.storage.poll().queuedBytes, 0);
   assert.equal(held.storage.poll().failed, 0);
   await held.close();
 });
 
-test('reads come from memory over one view, scans and records as answers', async (t) => {
+test('reads from memory return synchronously, and scans and log fetches return asynchronous responses', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const { log, machine } = held.storage;
   await held.write(puts({ a: '1', b: '2', c: '3' }));
@@ -112,7 +112,7 @@ test('reads come from memory over one view, scans and records as answers', async
   const out = new Uint8Array(4096);
   const needed = -machine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
-  assert.equal(machine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0), needed, 'the first alone');
+  assert.equal(machine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0), needed, 'only the first response fits');
   assert.ok(machine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
@@ -146,7 +146,7 @@ test('reads come from memory over one view, scans and records as answers', async
   await held.close();
 });
 
-test('peek answers at once: a value, its absence, the room that it needs', async (t) => {
+test('a cached read synchronously returns the value, reports a missing key, or reports the required buffer size', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   await held.write(puts({ a: '12345' }));
   const { machine } = held.storage;
@@ -156,7 +156,7 @@ test('peek answers at once: a value, its absence, the room that it needs', async
   await held.close();
 });
 
-test('what was saved is found again: hard state, membership, entries, applied index', async (t) => {
+test('hard state, configuration, entries and the applied index survive a reopen', async (t) => {
   const dir = folder(t);
   const held = await Held.open({ dir });
   const uid = held.storage.identity.uid;
@@ -179,7 +179,7 @@ test('what was saved is found again: hard state, membership, entries, applied in
   await again.close();
 });
 
-test('a flush moves what may be truncated', async (t) => {
+test('a flush advances the flushed index, up to which the log may be compacted', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   const { log, machine } = held.storage;
   await held.write(puts({ a: '1' }));
@@ -188,13 +188,13 @@ test('a flush moves what may be truncated', async (t) => {
   await held.until(() => held.storage.poll().flushRuns === 1);
   assert.equal(machine.flushed(GROUP), 1);
   log.truncate(GROUP, 1);
-  assert.equal(log.compacted(GROUP), 0, 'whole files go');
+  assert.equal(log.compacted(GROUP), 0, 'compaction deletes only whole segments');
   const stats = held.storage.stats();
   assert.ok(stats.syncCount > 0 && stats.syncBuckets.length === stats.syncBucketMicros.length + 1);
   await held.close();
 });
 
-test('an overloaded log refuses records, not votes', async (t) => {
+test('an overloaded WAL rejects records but still accepts hard state', async (t) => {
   const held = await Held.open({ dir: folder(t), queueBytesMax: 1, mode: 'stepped', memory: t.name });
   const record = held.record(puts({ a: '1' }));
   held.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
@@ -207,7 +207,7 @@ test('an overloaded log refuses records, not votes', async (t) => {
   await held.close();
 });
 
-test('native error codes are those of the table', () => {
+test('the error codes in Rust match those in TypeScript', () => {
   const source = readFileSync(join(import.meta.dirname, sourceFolder, 'native/core/src/engine/error.rs'), 'utf8');
   const numbers = new Map([...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wire]) => [name, Number(wire)]));
   const names = new Map([...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]));
@@ -216,5 +216,5 @@ test('native error codes are those of the table', () => {
   for (const [name, wire] of numbers) assert.equal(errorCodeOf(wire ?? 0), names.get(name), name);
 });
 
-/** From build/test/storage to the package root. */
+/** The package root, relative to build/test/storage. */
 const sourceFolder = '../../..';

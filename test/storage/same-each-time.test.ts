@@ -1,4 +1,4 @@
-// A stepped storage in memory goes the same way each time: simulations rest on that.
+// An in-memory storage engine in stepped mode must be deterministic, because the simulator depends on it.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
@@ -8,13 +8,13 @@ import { u32At } from '../../ts/proto/integers.js';
 import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
 import { framed, Held, puts } from '../support/storage.js';
 
-/** More than its cache holds. */
+/** Enough keys to overflow the block cache. */
 const KEYS = 3_000;
 const AT_ONCE = 100;
 
 const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
 
-/** For each of the same random reads: was it answered from memory? */
+/** Runs a fixed sequence of random reads, and returns for each one whether it was served from memory. */
 async function hits(memory: string): Promise<string> {
   const held = await Held.open({ dir: '/data', memory, mode: 'stepped', memtableBytes: 32 << 20 });
   const { storage } = held;
@@ -47,7 +47,7 @@ async function hits(memory: string): Promise<string> {
   return pattern;
 }
 
-test('a full cache drops the same blocks each time', async () => {
+test('a full block cache evicts the same blocks in every run', async () => {
   const first = await hits('first');
   assert.match(first, /hit.*miss/);
   assert.equal(await hits('second'), first);

@@ -1,4 +1,5 @@
-// Snapshots across the border: made, sent chunk by chunk, installed; restored and inspected; in threads and in steps.
+// Tests snapshots across the native boundary: creation, chunked transfer, installation, restore and inspection, with
+// threads and in stepped mode.
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,7 +24,7 @@ const CONF = Uint8Array.from([1, 2, 3, 4]);
 
 const open = (dir: string, replica: number): Promise<Held> => Held.open({ dir, replica, founders: CLUSTER });
 
-/** All that is there, from memory or disk. */
+/** Scans the store and returns its entries as `key=value`. */
 async function entriesOf(held: Held): Promise<string[]> {
   const all = scanRequest(100, SNAPSHOT.none);
   held.storage.machine.scan(GROUP, 1, all, 0, all.length);
@@ -34,7 +35,7 @@ async function entriesOf(held: Held): Promise<string[]> {
   return found;
 }
 
-/** The answer under `tag`, which is the only one on its way. */
+/** Waits for the only pending response, asserts that it has `tag` and is a success, and returns its bytes. */
 async function answer(held: Held, tag: number): Promise<Uint8Array> {
   const [found] = await held.nextAnswers();
   assert.ok(found);
@@ -57,7 +58,10 @@ async function create(held: Held): Promise<Snapshot> {
   return latest;
 }
 
-/** Sends from the chunk on that the receiver asks for, `most` of them. @returns the next one that is wanted */
+/**
+ * Sends up to `chunksMax` chunks, starting with the one that the receiver requests. Returns the index of the next chunk
+ * that the receiver needs.
+ */
 async function send(from: Held, snapshot: Snapshot, to: Held, most = Number.POSITIVE_INFINITY): Promise<number> {
   to.storage.snapshots.receive(GROUP, snapshot, 2);
   let next = wanted(await answer(to, 2));
@@ -71,7 +75,7 @@ async function send(from: Held, snapshot: Snapshot, to: Held, most = Number.POSI
   return next;
 }
 
-/** A replica with `entries` entries, each a value that does not shrink. */
+/** Opens a replica and writes `entries` entries with large values that compress poorly. */
 async function filled(dir: string, entries: number): Promise<Held> {
   const held = await open(dir, 1);
   for (let n = 0; n < entries; n++) {
@@ -83,11 +87,11 @@ async function filled(dir: string, entries: number): Promise<Held> {
   return held;
 }
 
-test('a snapshot is made, sent, interrupted by a restart, and installed', async (t) => {
+test('a snapshot transfer resumes after the receiver restarts, and the installed state matches the sender', async (t) => {
   const leader = await filled(folder(t), 40);
   const snapshot = await create(leader);
   assert.deepEqual([snapshot.index, snapshot.term, snapshot.confIndex], [40, 1, 40]);
-  assert.ok(snapshot.chunks >= 3, `${snapshot.chunks} chunks are no test`);
+  assert.ok(snapshot.chunks >= 3, `the test needs at least 3 chunks, but got ${snapshot.chunks}`);
   assert.equal(snapshot.nextRevision, 41);
   assert.deepEqual(snapshot.conf, CONF);
 
@@ -116,7 +120,7 @@ test('a snapshot is made, sent, interrupted by a restart, and installed', async 
   await leader.close();
 });
 
-test('what cannot be is refused, and nothing happens', async (t) => {
+test('invalid snapshot calls and corrupt chunks are rejected, and the transfer can still complete', async (t) => {
   const leader = await filled(folder(t), 2);
   const snapshot = await create(leader);
   const { snapshots } = leader.storage;
@@ -146,7 +150,7 @@ test('what cannot be is refused, and nothing happens', async (t) => {
   await leader.close();
 });
 
-test('a held snapshot outlives newer ones', async (t) => {
+test('a held snapshot is kept after newer ones are created, until it is released', async (t) => {
   const dir = folder(t);
   const held = await filled(dir, 2);
   const first = await create(held);
@@ -156,13 +160,13 @@ test('a held snapshot outlives newer ones', async (t) => {
   const files = (): string[] => readdirSync(join(dir, 'snapshots'));
   assert.equal(files().length, 2);
   held.storage.snapshots.release(first.id);
-  await create(held); // done in the order in which it was asked for
+  await create(held); // Requests run in order, so the release has completed after this call.
   assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
   assert.equal(held.storage.snapshots.hold(first.id), false);
   await held.close();
 });
 
-/** The chunks of a snapshot, one behind the other, in a file. */
+/** Creates a snapshot, concatenates its chunks into a file, and returns the path. */
 async function backup(t: TestContext, held: Held): Promise<string> {
   const snapshot = await create(held);
   const chunks: Uint8Array[] = [];
@@ -177,7 +181,7 @@ async function backup(t: TestContext, held: Held): Promise<string> {
   return file;
 }
 
-test('the chunks are a backup, told of, and restored into another cluster', async (t) => {
+test('the concatenated chunks are a backup that can be inspected and restored into a new cluster', async (t) => {
   const held = await filled(folder(t), 3);
   const file = await backup(t, held);
   const told = await inspectFiles(file);
@@ -194,7 +198,7 @@ test('the chunks are a backup, told of, and restored into another cluster', asyn
   const folderTold = await inspectFiles(dir);
   assert.ok(folderTold.kind === 'data');
   assert.deepEqual([folderTold.backup, folderTold.replica], [told.id, 5]);
-  assert.ok(![CLUSTER, options.founders].includes(folderTold.founders), 'a cluster of its own');
+  assert.ok(![CLUSTER, options.founders].includes(folderTold.founders), 'the restored cluster must have a new bootstrap id');
   assert.deepEqual(
     [folderTold.store?.[0]?.index, folderTold.log?.groups[0]?.compactedIndex, folderTold.log?.groups[0]?.conf],
     [3, 3, '0909'],
@@ -203,14 +207,14 @@ test('the chunks are a backup, told of, and restored into another cluster', asyn
   const restored = await Held.open(options);
   assert.equal(folderTold.store?.[0]?.keys, 3);
   assert.deepEqual(await entriesOf(restored), await entriesOf(held));
-  // Revisions go on far behind those that the old cluster may have used since.
+  // Revisions resume far above any that the old cluster may have used since the backup.
   assert.deepEqual([restored.index, restored.revision], [3, 2 ** 32 + 4]);
   await restored.write(puts({ more: '1' }));
   await restored.close();
   await held.close();
 });
 
-test('a damaged backup is refused, and no folder is made', async (t) => {
+test('restoring a truncated or missing backup fails and creates no directory', async (t) => {
   const held = await filled(folder(t), 1);
   const file = await backup(t, held);
   writeFileSync(`${file}.cut`, (await import('node:fs')).readFileSync(file).subarray(0, -8));
@@ -223,11 +227,11 @@ test('a damaged backup is refused, and no folder is made', async (t) => {
   await held.close();
 });
 
-/** A stepped storage in memory with `entries` blank entries and what a run of it answers, step by step. */
+/** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
 async function stepped(name: string, entries: number): Promise<Storage> {
   const entropy = '5a'.repeat(32);
   const options = { dir: '/data', replica: 1, founders: CLUSTER, memory: name, mode: 'stepped', entropy } as const;
-  const storage = await openStorage({ ...SMALL, ...options, onProgress: () => assert.fail('called in stepped mode') });
+  const storage = await openStorage({ ...SMALL, ...options, onProgress: () => assert.fail('onProgress must not be called in stepped mode') });
   const slab = new Uint8Array(RECORD_HEADER_BYTES);
   for (let index = 1; index <= entries; index++) {
     storage.log.seal(slab, 0, slab.length, RECORD_KINDS.blank, GROUP, index, 1, index * 10, 1, 0);
@@ -239,7 +243,7 @@ async function stepped(name: string, entries: number): Promise<Storage> {
   return storage;
 }
 
-test('stepped, the same calls give the same snapshot, in as many steps', async (t) => {
+test('in stepped mode, the same calls give the same snapshot in the same number of steps', async (t) => {
   const runs: unknown[] = [];
   for (const name of ['steps-a', 'steps-b']) {
     const storage = await stepped(name, 5);

@@ -1,4 +1,4 @@
-// A worker thread with a storage: opened by itself, or attached to the one of its parent.
+// A worker thread for the storage tests. It either attaches to its parent's storage engine or opens its own.
 import { parentPort, workerData } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
 import { GROUP, Held, puts } from '../support/storage.js';
@@ -6,7 +6,8 @@ import { GROUP, Held, puts } from '../support/storage.js';
 const { dir, how, token } = workerData as { dir?: string; how: string; token?: number };
 
 if (token !== undefined) {
-  // Attached: applies what the parent has written, reads, and reports what came to it.
+  // Attached mode: applies the parent's entries, reads, and reports the results and responses that this thread
+  // received.
   const held = Held.of((onProgress) => attachStorage(token, onProgress));
   held.storage.machine.apply(GROUP, 2, true, true);
   await held.until(() => held.storage.machine.applied(GROUP) >= 2 && held.storage.poll().resultsBytes > 0);
@@ -26,5 +27,5 @@ if (token !== undefined) {
   held.storage.machine.apply(GROUP, 1, true, true);
   if (how === 'exit') process.exit(7);
   parentPort?.postMessage('open');
-  setInterval(() => undefined, 60_000); // stays until it is terminated
+  setInterval(() => undefined, 60_000); // Keeps the thread alive until it is terminated.
 }

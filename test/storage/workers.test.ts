@@ -1,4 +1,4 @@
-// Several threads on one storage: results and answers come to whoever asked.
+// Tests several handles on one storage engine. Each result and response must go to the handle that requested it.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';
@@ -11,7 +11,7 @@ function attach(token: number): Worker {
   return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, how: 'attached' } });
 }
 
-test('two worker threads and the opener, each with its own queues', async (t) => {
+test('a worker thread and the main thread each receive only their own results and responses', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   await held.write(puts({ a: '1' }));
   const ticket = held.submit(puts({ b: '2' }));
@@ -28,13 +28,13 @@ test('two worker threads and the opener, each with its own queues', async (t) =>
   await held.close();
 });
 
-test('two workers at once', async (t) => {
+test('when two handles apply overlapping entries, each result is delivered once', async (t) => {
   const held = await Held.open({ dir: folder(t), inlineBytesMax: 0 });
   await held.write(puts({ a: '1' }));
   held.submit(puts({ b: '2' }));
   const ticket = held.submit();
   await held.until(() => held.storage.poll().durable >= ticket);
-  // Both ask for entry 2: one of them applies it and has the results, the other sees it applied.
+  // Both handles request entry 2. One of them applies it and gets its results, and the other finds it already applied.
   const one = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
   const two = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
   one.storage.machine.apply(GROUP, 2, true, true);
@@ -56,7 +56,7 @@ test('two workers at once', async (t) => {
   await two.close();
 });
 
-test('onProgress is not called after close, and told to others', async (t) => {
+test('a closed handle gets no onProgress calls, and the remaining handles see ERAFT_CLOSED when the engine closes', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   let closed = false;
   let late = 0;
@@ -73,7 +73,7 @@ test('onProgress is not called after close, and told to others', async (t) => {
   assert.equal(late, 0);
 });
 
-test('an attached thread that ends does not close the storage; the last one does', async (t) => {
+test('the storage engine stays open when an attached thread exits', async (t) => {
   const dir = folder(t);
   const held = await Held.open({ dir });
   await held.write(puts({ a: '1' }));

@@ -1,4 +1,4 @@
-// A real node with access control at all its doors. Its wall clock is moved by hand.
+// Test fixture: a real node with access control enabled on all listeners. The test controls the node's wall clock.
 import { Redis } from 'ioredis';
 import type { Logger } from '../../ts/base/logger.js';
 import { Client, type ClientOptions, type Rights } from '../../ts/client.js';
@@ -11,7 +11,7 @@ export const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
 export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 export const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 export const HOUR_MS = 3_600_000;
-/** Small, since many are opened. */
+/** Store options with small WAL segments, because the tests open many stores. */
 export const SMALL = { storage: { segmentBytes: 16 * 1024 * 1024 } };
 
 export interface Guarded {
@@ -22,9 +22,13 @@ export interface Guarded {
   readonly peerAddress: string;
   readonly lines: Record<string, unknown>[];
   client(token: ClientOptions['token']): Promise<Client>;
-  /** It does not come back when its connection ends. */
+  /** Returns a Redis client that does not reconnect. */
   redis(token: string): Redis;
-  /** @param request - method, path, and perhaps a body */
+  /**
+   * Sends an HTTP request with `token` as the bearer token.
+   *
+   * @param request - The method, the path and an optional body, separated by spaces.
+   */
   ask(token: string | undefined, request: string): Promise<HttpAnswer>;
   passTime(ms: number): void;
 }
@@ -32,6 +36,7 @@ export interface Guarded {
 export const bearer = (token: string | undefined): Record<string, string> =>
   token ? { authorization: `Bearer ${token}` } : {};
 
+/** Creates a user with the given rights, and returns a new token for that user. */
 export async function tokenOf(
   { users }: Store,
   name: string,
@@ -42,6 +47,7 @@ export async function tokenOf(
   return (await users.issue(name, { ttlMs })).token;
 }
 
+/** Registers a test that runs `body` against a new node with access control enabled. */
 export function guardedTest(
   name: string,
   body: (node: Guarded, open: Open, dir: string) => Promise<void>,

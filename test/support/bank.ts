@@ -1,14 +1,19 @@
-// Accounts in several shards. Money only moves between them, so their sum is 0 at every moment.
+// The bank workload: accounts in several shards. Transfers only move money between them, so the balances always sum to
+// 0.
 import type { KeyValue } from '../../ts/client/key-value.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 
 export type Text = KeyValue<string, string>;
 
-/** Each may begin a shard. */
+/** One key prefix per account. Each prefix can be used as a split key. */
 export const PLACES = [...'abcdefghij'];
 export const ACCOUNTS = PLACES.map((place) => `${place}/account`);
 
-/** @param tally - a key that counts the transfers */
+/**
+ * Moves a random amount between two random accounts in one transaction.
+ *
+ * @param counterKey - A key that the same transaction increments, to count the transfers.
+ */
 export async function transfer(kv: Text, chance: Chance, tally: string): Promise<void> {
   const [from = '', to = ''] = chance.shuffled(ACCOUNTS);
   const amount = 1 + chance.below(1_000);

@@ -1,4 +1,4 @@
-// A real Chromium, and what must hold of every visit to the page.
+// Helpers for testing the web console in a real Chromium, with checks that apply to every page load.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { after, before } from 'node:test';
@@ -9,7 +9,7 @@ export function launch(): Promise<Browser> {
   const executablePath = execFileSync('sh', ['-c', 'command -v "$0"', process.env.CHROMIUM || 'chromium'])
     .toString()
     .trim();
-  // As a stranger's DNS would have it.
+  // Resolve evil.example to the local node, as an attacker's DNS server would in a DNS rebinding attack.
   return chromium.launch({
     executablePath,
     args: ['--host-resolver-rules=MAP evil.example 127.0.0.1', '--no-proxy-server', '--disable-gpu'],
@@ -22,7 +22,11 @@ type Visit = (
   options?: BrowserContextOptions & { isHostile?: boolean },
 ) => Promise<void>;
 
-/** One browser for the tests of a file. A visit fails if the page throws, breaks its policy, or asks another host. */
+/**
+ * Launches one browser for the tests of a file, and returns a function that opens a URL and runs `body` on the page.
+ * Unless `allowViolations` is set, the visit fails if the page throws, violates its content security policy, or sends a
+ * request to another origin.
+ */
 export function visitor(): Visit {
   let browser: Browser;
   before(async () => {
@@ -40,7 +44,7 @@ export function visitor(): Visit {
       await body(page);
       if (!isHostile) assert.deepEqual(wrong, []);
     } catch (cause) {
-      throw new Error(`the page said: ${JSON.stringify([...wrong, await page.textContent('body')]).slice(0, 3_000)}`, {
+      throw new Error(`the visit failed; page errors and text: ${JSON.stringify([...wrong, await page.textContent('body')]).slice(0, 3_000)}`, {
         cause,
       });
     } finally {
@@ -55,13 +59,13 @@ export const button = (where: Page | Locator, name: string): Locator =>
   where.getByRole('button', { name, exact: true });
 export const field = (page: Page, name: string): Locator => page.getByRole('textbox', { name, exact: true });
 
-/** Presses a button of the dialog, which then closes. */
+/** Clicks a button of the open dialog, and waits for the dialog to close. */
 export async function confirm(page: Page, name: string): Promise<void> {
   await button(page.getByRole('dialog'), name).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
 }
 
-/** Contrast, names and roles as WCAG AA wants them, and nothing that has to be scrolled sideways. */
+/** Asserts that the page meets WCAG AA (contrast, names and roles) and that no element scrolls horizontally. */
 export async function assertAccessible(page: Page): Promise<void> {
   if (await page.evaluate('!window.axe')) await page.evaluate(axe.source);
   const run = `axe.run({ runOnly: ['wcag2a', 'wcag2aa'], preload: false, resultTypes: ['violations'] })

@@ -1,4 +1,4 @@
-// Certificates good and bad, and ways to knock with them.
+// Valid and invalid TLS certificates, and helpers that connect with them.
 import { once } from 'node:events';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { connect as connectPlain } from 'node:net';
@@ -27,13 +27,19 @@ export function pathsIn(dir: string): Pems {
   return { ca: join(dir, 'ca'), cert: join(dir, 'cert'), key: join(dir, 'key') };
 }
 
+/** Writes the given PEMs to files in `dir`, and returns the paths of all three files. */
 export async function inFiles(dir: string, pems: Partial<Pems>): Promise<Pems> {
   await mkdir(dir, { recursive: true });
   for (const [part, pem] of Object.entries(pems)) await writeFile(join(dir, part), pem);
   return pathsIn(dir);
 }
 
-/** The first answer to these bytes; '': none. @param tls - undefined: without */
+/**
+ * Connects, sends `bytes` and returns the first chunk of the reply. Returns '' if the connection closes without a
+ * reply.
+ *
+ * @param tls - The client's TLS settings, or undefined for a plain TCP connection.
+ */
 export function knock(address: string, tls: Partial<Pems> | undefined, bytes: string | Uint8Array): Promise<string> {
   const place = parseHostPort(address);
   const socket = tls === undefined ? connectPlain(place) : connect({ ...place, ...tls });
@@ -44,7 +50,7 @@ export function knock(address: string, tls: Partial<Pems> | undefined, bytes: st
   }).finally(() => socket.destroy());
 }
 
-/** The certificate that is served there. */
+/** Returns the PEM certificate that the server at `address` presents. */
 export async function servedAt(address: string): Promise<string> {
   const socket = connect({ ...parseHostPort(address), rejectUnauthorized: false });
   await once(socket, 'secureConnect');
@@ -53,10 +59,10 @@ export async function servedAt(address: string): Promise<string> {
   return pem;
 }
 
-/** For what no event tells. */
+/** Polls until `condition` is truthy, for about 40 s at most. Use it for changes that emit no event. */
 export async function until(isSo: () => unknown): Promise<void> {
   for (let looks = 0; !(await isSo()); looks++) {
-    if (looks > 2_000) throw new Error(`never so: ${isSo}`);
+    if (looks > 2_000) throw new Error(`timed out waiting for: ${isSo}`);
     await delay(20);
   }
 }

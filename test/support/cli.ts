@@ -1,4 +1,4 @@
-// Runs the built binary the way a shell does.
+// Runs the built CLI as a child process.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
@@ -18,7 +18,10 @@ export interface RunOptions {
   readonly cwd?: string;
 }
 
-/** The environment of the test run, without variables that would be options. */
+/**
+ * Returns the environment of the test run plus `extra`, without the `ERAFT_*` variables that the CLI would read as
+ * options.
+ */
 export function cleanEnvironment(more: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_'));
   return { ...Object.fromEntries(kept), ...more };
@@ -30,7 +33,7 @@ export async function eraft(args: readonly string[], options: RunOptions = {}): 
   const err: Buffer[] = [];
   child.stdout.on('data', (chunk: Buffer) => out.push(chunk));
   child.stderr.on('data', (chunk: Buffer) => err.push(chunk));
-  child.stdin.on('error', () => undefined); // it may end without reading its input
+  child.stdin.on('error', () => undefined); // the child may exit without reading stdin
   child.stdin.end(options.input ?? '');
   const [code] = (await once(child, 'close')) as [number | null];
   const bytes = Buffer.concat(out);

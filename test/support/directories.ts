@@ -1,4 +1,4 @@
-// A folder for one test, and children that can be killed.
+// A temporary directory for one test, and child processes that open a store in it.
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -8,7 +8,7 @@ import { createInterface, type Interface } from 'node:readline';
 import type { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 
-/** A suite that takes longer hangs: it fails instead of holding up the run. */
+/** The timeout of a suite, so that a suite that hangs fails instead of blocking the run. */
 export const TEST_MS = 120_000;
 
 export async function withFolder(body: (dir: string) => Promise<void>): Promise<void> {
@@ -22,7 +22,7 @@ export async function withFolder(body: (dir: string) => Promise<void>): Promise<
 
 const CHILD = fileURLToPath(new URL('./store-child.js', import.meta.url));
 
-/** A process that runs one part of child.ts on a folder. */
+/** A child process that runs one scenario of store-child.ts on a data directory. */
 export class Child {
   readonly process: ChildProcessByStdio<null, Readable, null>;
   readonly #lines: Interface;
@@ -34,7 +34,7 @@ export class Child {
     this.#exit = once(this.process, 'exit').then(([code, signal]) => ({ code, signal }));
   }
 
-  /** Every line that it prints, as it comes. */
+  /** Yields the lines of the child's stdout as they arrive. */
   lines(): AsyncIterable<string> {
     return this.#lines;
   }

@@ -1,13 +1,13 @@
-// A disk that misbehaves on demand: preloaded into a replica process, it acts on the files of ERAFT_DISK_FAULTS.
+// Injects disk and network faults into a node process through LD_PRELOAD. A fault is active while its flag file exists:
 //
-//   $ERAFT_DISK_FAULTS.stall exists: fsync and fdatasync do not return until it is gone.
-//   $ERAFT_DISK_FAULTS.fail exists:  fsync and fdatasync fail with EIO.
-//   $ERAFT_DISK_FAULTS.full exists:  whatever would take new space fails with ENOSPC.
-//   $ERAFT_DISK_FAULTS.quota exists: the same with EDQUOT.
-//   $ERAFT_DISK_FAULTS.cut exists:   no disk fault: writing to a TCP socket fails, unless its own port is $OPEN_PORT.
-//   $ERAFT_DISK_FAULTS.cut-N exists: nor this: reading from a TCP connection to port N fails.
+//   $ERAFT_DISK_FAULTS.stall  fsync and fdatasync block until the file is removed.
+//   $ERAFT_DISK_FAULTS.fail   fsync and fdatasync fail with EIO.
+//   $ERAFT_DISK_FAULTS.full   Calls that would allocate disk space fail with ENOSPC.
+//   $ERAFT_DISK_FAULTS.quota  Calls that would allocate disk space fail with EDQUOT.
+//   $ERAFT_DISK_FAULTS.cut    Writes to TCP sockets fail, except on sockets whose local port is $OPEN_PORT.
+//   $ERAFT_DISK_FAULTS.cut-N  Reads from TCP connections to port N fail.
 //
-// Space that a file already has can still be overwritten on a full disk, as on a real one.
+// As on a real full disk, space that a file has already allocated can still be overwritten.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -23,7 +23,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static int fault(const char *kind) {
+static int is_fault_active(const char *kind) {
   static const char *base;
   if (!base) base = getenv("ERAFT_DISK_FAULTS");
   if (!base) return 0;
@@ -32,13 +32,14 @@ static int fault(const char *kind) {
   return access(path, F_OK) == 0;
 }
 
-static void stall(void) {
+static void wait_while_stalled(void) {
   struct timespec pause = {0, 2000000};
-  while (fault("stall")) nanosleep(&pause, NULL);
+  while (is_fault_active("stall")) nanosleep(&pause, NULL);
 }
 
-static int full(int fd, off_t end) {
-  int code = fault("full") ? ENOSPC : fault("quota") ? EDQUOT : 0;
+// Each inject_* function sets errno and returns 1 if the intercepted call must fail.
+static int inject_disk_full(int fd, off_t end) {
+  int code = is_fault_active("full") ? ENOSPC : is_fault_active("quota") ? EDQUOT : 0;
   if (code == 0) return 0;
   struct stat st;
   if (fstat(fd, &st) != 0 || !S_ISREG(st.st_mode)) return 0;
@@ -47,22 +48,23 @@ static int full(int fd, off_t end) {
   return 1;
 }
 
-static int cut(int fd) {
-  struct sockaddr_in own;
-  socklen_t size = sizeof own;
-  if (!fault("cut") || getsockname(fd, (struct sockaddr *)&own, &size) != 0 || own.sin_family != AF_INET) return 0;
-  if (ntohs(own.sin_port) == atoi(getenv("OPEN_PORT"))) return 0;
+static int inject_write_reset(int fd) {
+  struct sockaddr_in local;
+  socklen_t size = sizeof local;
+  if (!is_fault_active("cut")) return 0;
+  if (getsockname(fd, (struct sockaddr *)&local, &size) != 0 || local.sin_family != AF_INET) return 0;
+  if (ntohs(local.sin_port) == atoi(getenv("OPEN_PORT"))) return 0;
   errno = ECONNRESET;
   return 1;
 }
 
-static int cut_from(int fd) {
-  struct sockaddr_in other;
-  socklen_t size = sizeof other;
-  if (getpeername(fd, (struct sockaddr *)&other, &size) != 0 || other.sin_family != AF_INET) return 0;
+static int inject_read_reset(int fd) {
+  struct sockaddr_in remote;
+  socklen_t size = sizeof remote;
+  if (getpeername(fd, (struct sockaddr *)&remote, &size) != 0 || remote.sin_family != AF_INET) return 0;
   char kind[16];
-  snprintf(kind, sizeof kind, "cut-%d", ntohs(other.sin_port));
-  if (!fault(kind)) return 0;
+  snprintf(kind, sizeof kind, "cut-%d", ntohs(remote.sin_port));
+  if (!is_fault_active(kind)) return 0;
   errno = ECONNRESET;
   return 1;
 }
@@ -71,60 +73,60 @@ static int cut_from(int fd) {
   static type (*real)(__VA_ARGS__);                  \
   if (!real) real = (type(*)(__VA_ARGS__))dlsym(RTLD_NEXT, name)
 
-static int broken(void) {
-  if (!fault("fail")) return 0;
+static int inject_sync_error(void) {
+  if (!is_fault_active("fail")) return 0;
   errno = EIO;
   return 1;
 }
 
 int fsync(int fd) {
   REAL(int, "fsync", int);
-  stall();
-  return broken() ? -1 : real(fd);
+  wait_while_stalled();
+  return inject_sync_error() ? -1 : real(fd);
 }
 int fdatasync(int fd) {
   REAL(int, "fdatasync", int);
-  stall();
-  return broken() ? -1 : real(fd);
+  wait_while_stalled();
+  return inject_sync_error() ? -1 : real(fd);
 }
 
 ssize_t read(int fd, void *buf, size_t n) {
   REAL(ssize_t, "read", int, void *, size_t);
-  return cut_from(fd) ? -1 : real(fd, buf, n);
+  return inject_read_reset(fd) ? -1 : real(fd, buf, n);
 }
 ssize_t write(int fd, const void *buf, size_t n) {
   REAL(ssize_t, "write", int, const void *, size_t);
-  return cut(fd) || full(fd, lseek(fd, 0, SEEK_CUR) + (off_t)n) ? -1 : real(fd, buf, n);
+  return inject_write_reset(fd) || inject_disk_full(fd, lseek(fd, 0, SEEK_CUR) + (off_t)n) ? -1 : real(fd, buf, n);
 }
 ssize_t writev(int fd, const struct iovec *v, int count) {
   REAL(ssize_t, "writev", int, const struct iovec *, int);
-  return cut(fd) ? -1 : real(fd, v, count);
+  return inject_write_reset(fd) ? -1 : real(fd, v, count);
 }
-ssize_t pwrite(int fd, const void *buf, size_t n, off_t at) {
+ssize_t pwrite(int fd, const void *buf, size_t n, off_t offset) {
   REAL(ssize_t, "pwrite", int, const void *, size_t, off_t);
-  return full(fd, at + (off_t)n) ? -1 : real(fd, buf, n, at);
+  return inject_disk_full(fd, offset + (off_t)n) ? -1 : real(fd, buf, n, offset);
 }
-ssize_t pwrite64(int fd, const void *buf, size_t n, off64_t at) {
+ssize_t pwrite64(int fd, const void *buf, size_t n, off64_t offset) {
   REAL(ssize_t, "pwrite64", int, const void *, size_t, off64_t);
-  return full(fd, at + (off_t)n) ? -1 : real(fd, buf, n, at);
+  return inject_disk_full(fd, offset + (off_t)n) ? -1 : real(fd, buf, n, offset);
 }
-ssize_t pwritev(int fd, const struct iovec *v, int count, off_t at) {
+ssize_t pwritev(int fd, const struct iovec *v, int count, off_t offset) {
   REAL(ssize_t, "pwritev", int, const struct iovec *, int, off_t);
-  return full(fd, at + 1) ? -1 : real(fd, v, count, at);
+  return inject_disk_full(fd, offset + 1) ? -1 : real(fd, v, count, offset);
 }
-ssize_t pwritev64(int fd, const struct iovec *v, int count, off64_t at) {
+ssize_t pwritev64(int fd, const struct iovec *v, int count, off64_t offset) {
   REAL(ssize_t, "pwritev64", int, const struct iovec *, int, off64_t);
-  return full(fd, at + 1) ? -1 : real(fd, v, count, at);
+  return inject_disk_full(fd, offset + 1) ? -1 : real(fd, v, count, offset);
 }
-int fallocate(int fd, int mode, off_t at, off_t n) {
+int fallocate(int fd, int mode, off_t offset, off_t n) {
   REAL(int, "fallocate", int, int, off_t, off_t);
-  return full(fd, at + n) ? -1 : real(fd, mode, at, n);
+  return inject_disk_full(fd, offset + n) ? -1 : real(fd, mode, offset, n);
 }
-int fallocate64(int fd, int mode, off64_t at, off64_t n) {
+int fallocate64(int fd, int mode, off64_t offset, off64_t n) {
   REAL(int, "fallocate64", int, int, off64_t, off64_t);
-  return full(fd, (off_t)(at + n)) ? -1 : real(fd, mode, at, n);
+  return inject_disk_full(fd, (off_t)(offset + n)) ? -1 : real(fd, mode, offset, n);
 }
-int posix_fallocate(int fd, off_t at, off_t n) {
+int posix_fallocate(int fd, off_t offset, off_t n) {
   REAL(int, "posix_fallocate", int, off_t, off_t);
-  return full(fd, at + n) ? errno : real(fd, at, n);
+  return inject_disk_full(fd, offset + n) ? errno : real(fd, offset, n);
 }

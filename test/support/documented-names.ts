@@ -1,4 +1,4 @@
-// Whether eraft has the commands and options that a text names.
+// Checks that the CLI has the commands and options that the documentation mentions.
 import assert from 'node:assert/strict';
 import type { Command } from 'commander';
 import { PROCESS_IO } from '../../ts/cli/io.js';
@@ -10,7 +10,7 @@ export function optionsIn(text: string): string[] {
   return text.match(/(?<![\w-])--[a-z][a-z-]*/g) ?? [];
 }
 
-/** The command that a line such as `npx eraft node list --json` names, and the words behind it. */
+/** Returns the command that a line such as `npx eraft node list --json` invokes, and the remaining arguments. */
 function split(line: string): [Command, string[]] {
   const words = line.replace(/^(npx )?eraft /, '').split(/\s+/);
   for (let command = PROGRAM; ; words.shift()) {
@@ -20,7 +20,7 @@ function split(line: string): [Command, string[]] {
   }
 }
 
-/** Whether this is a command of eraft with nothing but options, and capitals in the place of values. */
+/** Returns whether `line` is an eraft command followed only by options and upper-case placeholders. */
 export function isName(line: string): boolean {
   return /^(npx )?eraft /.test(line) && split(line)[1].every((word) => /^(--[a-z-]+|[A-Z]+|…)$/.test(word));
 }
@@ -28,10 +28,10 @@ export function isName(line: string): boolean {
 export function checkOptions(line: string): void {
   const [command] = split(line);
   const known = ['--help', ...command.options.flatMap(({ long, short }) => [long, short])];
-  for (const option of optionsIn(line)) assert.ok(known.includes(option), `${line}: there is no ${option}`);
+  for (const option of optionsIn(line)) assert.ok(known.includes(option), `${line}: unknown option ${option}`);
 }
 
-/** Whether any command has this option. */
+/** Returns whether `command` or any of its subcommands has the option `name`. */
 export function isOption(name: string, command = PROGRAM): boolean {
   return command.options.some(({ long }) => long === name) || command.commands.some((each) => isOption(name, each));
 }

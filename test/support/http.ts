@@ -1,4 +1,4 @@
-// What the tests of this room share: both fronts, and small clients that can misbehave.
+// Helpers for server tests: the HTTP backends, and minimal HTTP, TCP and WebSocket clients that can send invalid input.
 import { once } from 'node:events';
 import { Agent, request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import { connect, type Socket } from 'node:net';
@@ -17,7 +17,10 @@ import type {
 import { openFront } from '../../ts/server/fronts/fronts.js';
 import { Held } from '../../ts/server/held.js';
 
-/** Every test of the server runs on each. uWebSockets.js must load wherever these tests run: it is a dev dependency. */
+/**
+ * Every server test runs on each of these backends. uWebSockets.js is a dev dependency, so it must load wherever the
+ * tests run.
+ */
 export const FRONTS: readonly FrontKind[] = ['uws', 'ws'];
 
 export const FRONT_OPTIONS: FrontOptions = {
@@ -46,10 +49,15 @@ export interface HttpCall {
   readonly body?: string | Uint8Array;
 }
 
-/** @throws when the connection ends before the response does */
+/**
+ * Sends one HTTP request to a local port and returns the complete response.
+ *
+ * @throws If the connection closes before the response is complete.
+ */
 export async function http(port: number, path: string, call: HttpCall = {}): Promise<HttpAnswer> {
   const { method = 'GET', headers = {}, body } = call;
-  // Not `Connection: close`, after which a server may hang up on a body that is still on its way.
+  // Use keep-alive. With `Connection: close`, the server may close the socket while the request body is still being
+  // sent.
   const agent = new Agent({ keepAlive: true });
   try {
     const request = httpRequest({ host: '127.0.0.1', port, path, method, headers, agent });
@@ -68,7 +76,7 @@ export async function httpJson<T>(port: number, path: string, call: HttpCall = {
   return { ...answer, json: JSON.parse(answer.body.toString()) as T };
 }
 
-/** A connection that sends bytes of its own making. */
+/** Opens a plain TCP connection, for sending arbitrary bytes. */
 export async function raw(port: number): Promise<Socket> {
   const socket = connect(port, '127.0.0.1');
   socket.on('error', () => undefined);
@@ -76,7 +84,7 @@ export async function raw(port: number): Promise<Socket> {
   return socket;
 }
 
-/** A WebSocket that keeps every message until somebody asks for it. */
+/** A WebSocket client that queues received messages until the test calls `next`. */
 export class Messages {
   readonly ws: WebSocket;
   readonly #kept: Buffer[] = [];
@@ -104,7 +112,7 @@ export class Messages {
     return messages;
   }
 
-  /** The HTTP status that refused an upgrade. */
+  /** Attempts a WebSocket upgrade that the server must reject, and returns the HTTP status. */
   static async refused(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<number> {
     const ws = new WebSocket(`ws://127.0.0.1:${port}${path}`, { headers });
     ws.on('error', () => undefined);
@@ -117,7 +125,11 @@ export class Messages {
     this.ws.send(bytes);
   }
 
-  /** The next message. @throws when the connection ends first */
+  /**
+   * Returns the next message.
+   *
+   * @throws If the connection closes first.
+   */
   async next(): Promise<Buffer> {
     const kept = this.#kept.shift();
     if (kept !== undefined) return kept;
@@ -125,7 +137,7 @@ export class Messages {
     const message = await new Promise<Buffer | undefined>((resolve) => {
       this.#waiting = resolve;
     });
-    if (message === undefined) throw new Error('the connection was closed');
+    if (message === undefined) throw new Error('the connection closed before a message arrived');
     return message;
   }
 
@@ -145,7 +157,7 @@ export class Messages {
   }
 }
 
-/** A promise and the function that resolves it. */
+/** Returns a promise, and a function `fire` that resolves it. */
 export function signal<T = void>(): { readonly promise: Promise<T>; readonly fire: (value: T) => void } {
   let fire: (value: T) => void = () => undefined;
   const promise = new Promise<T>((resolve) => {
@@ -160,7 +172,10 @@ export const NO_EVENTS: ConnectionEvents = {
   closed: () => undefined,
 };
 
-/** Runs a body with a front of this kind and these handlers, and closes it. */
+/**
+ * Returns a function that starts an HTTP backend of this kind with the given handlers, runs `body` and closes the
+ * backend.
+ */
 export function fronted(kind: FrontKind) {
   return async (
     handlers: Partial<FrontHandlers>,

@@ -1,7 +1,9 @@
 import { once } from 'node:events';
 import net from 'node:net';
 
-/** A TCP link that can be cut: listens on a port of its own and passes everything on to `target`. */
+/**
+ * A TCP proxy for injecting network faults. It listens on its own port and forwards each connection to `targetPort()`.
+ */
 export class LinkProxy {
   readonly #server: net.Server;
   readonly #sockets = new Set<net.Socket>();
@@ -25,13 +27,13 @@ export class LinkProxy {
     return (this.#server.address() as net.AddressInfo).port;
   }
 
-  /** Drops what is connected and refuses what comes, until `mend`. */
+  /** Closes the open connections and rejects new ones until `heal` is called. */
   cut(): void {
     this.#cut = true;
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** As a firewall that drops packets: what is connected stays open, and nothing arrives, not even its end. */
+  /** Acts like a firewall that drops packets: open connections stay open, but neither data nor a close gets through. */
   silence(): void {
     this.#cut = true;
     this.#isSilent = true;

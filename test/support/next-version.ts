@@ -1,4 +1,4 @@
-// The next version of eraft: this one, that understands one feature level more.
+// Builds a fake next version of eraft for upgrade tests: the current build with one more feature level.
 import { cpSync, mkdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -14,7 +14,7 @@ const number = BEFORE.levels.at(-1).number + 1;
 export const BUILD = { version: VERSION, levels: [...BEFORE.levels, { number, since: VERSION }] };
 `;
 
-/** Puts it into `folder`, which must not exist. Its programs are in build/ts there. */
+/** Creates the next version in `directory`, which must not exist. Its executables are in `<directory>/build/ts`. */
 export function makeNextVersion(folder: string): void {
   mkdirSync(folder);
   cpSync(join(ROOT, 'build/ts'), join(folder, 'build/ts'), { recursive: true });

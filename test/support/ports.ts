@@ -1,17 +1,17 @@
-// Ports for replicas of tests that are stopped and started again, and have to find their port free each time.
+// Allocates ports for test nodes that are restarted, and so need their port to stay free while they are down.
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 
 const FIRST = 10_000;
-/** What one process may take; neighbours by process id never share any. */
+/** The size of each process's port range. Processes with nearby process ids get disjoint ranges. */
 const OF_A_PROCESS = 128;
 
 let taken = 0;
 
 /**
- * A free port, never the same twice within a process, nor one of another test process that runs beside this one, nor one
- * that the system would give to an outgoing connection while its replica is down.
+ * Returns a free port from this process's range, and never returns the same port twice. The range lies below the
+ * ephemeral ports, so the OS cannot assign the port to an outgoing connection while its node is down.
  */
 export async function freePort(): Promise<number> {
   const slices = Math.floor((firstOutgoing() - FIRST) / OF_A_PROCESS);
@@ -20,7 +20,7 @@ export async function freePort(): Promise<number> {
     const port = first + taken++;
     if (await isFree(port)) return port;
   }
-  throw new Error(`no port is left from ${first} on`);
+  throw new Error(`no free port is left in the range that starts at ${first}`);
 }
 
 async function isFree(port: number): Promise<boolean> {
@@ -34,7 +34,7 @@ async function isFree(port: number): Promise<boolean> {
   return true;
 }
 
-/** Where the range begins from which the system takes the ports of outgoing connections. */
+/** Returns the start of the OS's ephemeral port range. */
 function firstOutgoing(): number {
   try {
     return Number.parseInt(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8'), 10);

@@ -1,4 +1,5 @@
-// A cluster of real processes for fault tests: real ports, real disks, links that can be cut, disks that can be stalled or full.
+// A three-node cluster of real processes for fault tests. Tests can partition its network and make its disks stall,
+// fail or fill up.
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
@@ -12,12 +13,12 @@ import type { ReplicaStatus } from '../../ts/kv/status/status.js';
 import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
 
-/** The program of this version. */
+/** The CLI of the current build. */
 export const EXECUTABLE = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 const DISK_FAULTS_SOURCE = fileURLToPath(new URL('../../../test/support/disk-faults.c', import.meta.url));
 
 const START_ATTEMPTS_MAX = 20;
-/** Between two requests for the status, which would otherwise take the cores from the nodes. */
+/** The delay between status requests, so that polling does not take CPU time from the nodes. */
 const POLL_MS = 20;
 
 type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
@@ -33,20 +34,20 @@ interface Member {
   readonly output: EventEmitter;
 }
 
-/** How the members' ways to each other and to their disks are built; plain when left out. */
+/** Selects the faults that can be injected. By default, nodes use the network and the disk directly. */
 export interface ClusterOptions {
-  /** Peers reach each other through links that `isolate` can cut. */
+  /** Routes peer connections through proxies, so that `isolate` and `blockOneWay` can partition them. */
   readonly cuttable?: boolean;
-  /** Preloads the disk faults that `disk` switches. */
+  /** Preloads the fault library that `setDiskFault` controls. */
   readonly faultyDisks?: boolean;
-  /** Further flags of `eraft serve`. */
+  /** Additional flags for `eraft serve`. */
   readonly flags?: readonly string[];
 }
 
-/** A port at which nobody listens. */
+/** A port on which no process listens. */
 const NOWHERE = 1;
 
-/** Compiles disk-faults.c, for LD_PRELOAD. */
+/** Compiles disk-faults.c into a shared library for LD_PRELOAD. */
 export function buildFaults(library: string): void {
   execFileSync('gcc', ['-O1', '-shared', '-fPIC', '-o', library, DISK_FAULTS_SOURCE, '-ldl']);
 }
@@ -54,7 +55,7 @@ export function buildFaults(library: string): void {
 export class ProcessCluster {
   readonly #folder = mkdtempSync(join(tmpdir(), 'eraft-cluster-'));
   readonly #members: Member[] = [];
-  /** From replica (row) to replica (column). */
+  /** The proxy for each ordered pair of nodes, keyed by `<from>-<to>`. */
   readonly #links = new Map<string, LinkProxy>();
   readonly #options: ClusterOptions;
   readonly #clients: Client[] = [];
@@ -69,7 +70,7 @@ export class ProcessCluster {
     return cluster;
   }
 
-  /** Folders and ports, and no process: for data that is put there before. */
+  /** Assigns data directories and ports but starts no process, so that a test can populate the directories first. */
   static async prepare(options: ClusterOptions = {}): Promise<ProcessCluster> {
     const cluster = new ProcessCluster(options);
     if (options.faultyDisks) buildFaults(cluster.#preload);
@@ -90,7 +91,7 @@ export class ProcessCluster {
     return cluster;
   }
 
-  /** Starts every replica; when one of them cannot be started, stops all. */
+  /** Starts all nodes. If one fails to start, stops the cluster and throws. */
   async startAll(): Promise<void> {
     const started = await Promise.allSettled(this.ids.map((id) => this.start(id)));
     const failed = started.find((start) => start.status === 'rejected');
@@ -99,7 +100,7 @@ export class ProcessCluster {
     throw failed.reason;
   }
 
-  /** As `--peers` wants them. */
+  /** Returns the value of `--peers` for node `from`. With the default of 0, the addresses bypass the proxies. */
   peers(from = 0): string {
     return this.#members.map((peer) => `${peer.id}=127.0.0.1:${this.#portFrom(from, peer)}`).join(',');
   }
@@ -116,18 +117,18 @@ export class ProcessCluster {
     return this.#member(id).dir;
   }
 
-  /** What the replica has logged since it was last started. */
+  /** Returns the node's output since its last start. */
   log(id: number): string {
     return this.#member(id).log;
   }
 
-  /** Resolves when the replica has logged `text` since it was last started. */
+  /** Resolves when the node's output since its last start contains `text`. */
   async logged(id: number, text: string): Promise<void> {
     const member = this.#member(id);
     while (!member.log.includes(text)) await once(member.output, 'log');
   }
 
-  /** Resolves when every replica knows every other one's uid. */
+  /** Resolves when every node knows the directory id of every peer. */
   async membershipKnown(): Promise<void> {
     for (;;) {
       const statuses = await Promise.all(this.#members.map((member) => ownStatus(member)));
@@ -137,8 +138,8 @@ export class ProcessCluster {
   }
 
   /**
-   * Starts a replica and waits until it listens. Its ports are its own as far as tests can see to that; when somebody else
-   * on this machine has taken one meanwhile, says who, and tries again.
+   * Starts a node and waits until it is serving. If another process has taken one of its ports, prints the sockets on
+   * those ports and retries.
    */
   async start(id: number): Promise<void> {
     for (let attempt = 1; ; attempt++) {
@@ -175,14 +176,14 @@ export class ProcessCluster {
       child.stdout.on('data', read);
       child.stderr.on('data', read);
       child.once('close', (code, signal) =>
-        reject(new Error(`replica ${id} ended (${code ?? signal}):\n${member.log}`)),
+        reject(new Error(`node ${id} exited (${code ?? signal}):\n${member.log}`)),
       );
     });
     member.log = '';
     await listening;
   }
 
-  /** SIGKILL; resolves when the process is gone. */
+  /** Sends SIGKILL and waits for the process to exit. */
   async kill(id: number): Promise<void> {
     const child = this.#running(id);
     child.kill('SIGKILL');
@@ -190,7 +191,11 @@ export class ProcessCluster {
     this.#member(id).process = undefined;
   }
 
-  /** SIGTERM, if it runs, and then another version of eraft on the same folder. @throws as `start` */
+  /**
+   * Stops the node with SIGTERM if it is running, then starts `executable` on the same data directory.
+   *
+   * @throws If the node fails to start.
+   */
   async exchange(id: number, executable: string): Promise<void> {
     const member = this.#member(id);
     if (member.process?.exitCode === null) {
@@ -201,7 +206,7 @@ export class ProcessCluster {
     await this.start(id);
   }
 
-  /** Resolves with the exit code of a process that ends by itself. */
+  /** Waits for the node's process to exit, and returns its exit code. */
   async ended(id: number): Promise<number | null> {
     const child = this.#running(id);
     if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
@@ -213,12 +218,12 @@ export class ProcessCluster {
     this.#running(id).kill(signal);
   }
 
-  /** Cuts every link from and to the replica. Its clients still reach it. */
+  /** Partitions the node from all its peers. Clients can still reach it. */
   isolate(id: number): void {
     for (const [name, link] of this.#links) if (name.split('-').includes(String(id))) link.cut();
   }
 
-  /** `from` cannot reach the port of `to` any more. The other way stays open. */
+  /** Drops all traffic on connections from `from` to `to`. Connections in the opposite direction still work. */
   block(from: number, to: number): void {
     this.#links.get(`${from}-${to}`)?.silence();
   }
@@ -239,7 +244,7 @@ export class ProcessCluster {
     return client;
   }
 
-  /** The replica, other than `not`, that leads and is followed by a majority; waits for one. */
+  /** Waits until a node other than `excludedId` is the leader according to a quorum, and returns its id. */
   async leader(not?: number): Promise<number> {
     for (;;) {
       const views = await Promise.all(this.#members.map((member) => view(member)));
@@ -273,7 +278,8 @@ export class ProcessCluster {
   }
 
   #portFrom(id: number, peer: Member): number {
-    if (this.#links.size > 0 && id === peer.id) return NOWHERE; // else the others would find a way around the links
+    // If the node advertised its real port, its peers would bypass the proxies.
+    if (this.#links.size > 0 && id === peer.id) return NOWHERE;
     return this.#links.get(`${id}-${peer.id}`)?.port ?? peer.peerPort;
   }
 
@@ -287,25 +293,28 @@ export class ProcessCluster {
 
   #member(id: number): Member {
     const member = this.#members.find((candidate) => candidate.id === id);
-    assert.ok(member, `no replica ${id}`);
+    assert.ok(member, `unknown node ${id}`);
     return member;
   }
 
   #running(id: number): ChildProcess {
     const child = this.#member(id).process;
-    assert.ok(child, `replica ${id} is not running`);
+    assert.ok(child, `node ${id} is not running`);
     return child;
   }
 }
 
-/** What the system knows of the sockets on a replica's ports, for a diagnosis. */
+/** Returns the output of `ss` for the node's ports, to diagnose a port conflict. */
 function socketsOf({ clientPort, peerPort }: Member): string {
   const ss = spawnSync('ss', ['-tanp'], { encoding: 'utf8' });
   const lines = (ss.stdout ?? '').split('\n');
   return lines.filter((line) => [clientPort, peerPort].some((port) => line.includes(`:${port}`))).join('\n');
 }
 
-/** What the replica itself says of its group; it need not reach the others to say so. */
+/**
+ * Returns the node's own entry in its status response, or undefined if the request fails. Works on a partitioned node
+ * too.
+ */
 async function ownStatus(member: Member): Promise<ReplicaStatus | undefined> {
   const url = `http://127.0.0.1:${member.clientPort}/v1/status`;
   const answer = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);

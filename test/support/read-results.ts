@@ -1,4 +1,4 @@
-// Answers as a replica would build them, with the generated FlatBuffers code: independent of the decoders under test.
+// Builds response bodies with the generated FlatBuffers code, so that they are independent of the decoders under test.
 import { Builder } from 'flatbuffers';
 import { EntryHeader } from '../../ts/proto/generated/command/entry-header.js';
 import * as wire from '../../ts/proto/generated/command.js';
@@ -54,6 +54,7 @@ export interface EntryAnswer {
   readonly revision?: number;
 }
 
+/** Writes the entries to `builder`, and returns the offsets of the header vector and the data vector. */
 function entryParts(
   b: Builder,
   entries: readonly EntryAnswer[],

@@ -1,4 +1,4 @@
-// Real replicas with a Redis port, and clients that are closed with the test.
+// Test fixture: a real node with a Redis listener, and clients that are closed when the test ends.
 import { connect } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { Redis } from 'ioredis';
@@ -47,13 +47,13 @@ export function doorTest(
   });
 }
 
-/** Sends all lines at once, on a connection of their own. Returns all that comes back, with a space for each end of a line. */
+/** Sends all lines in one write on a new connection, and returns all replies with each CRLF replaced by a space. */
 export async function typed(port: number, ...lines: string[]): Promise<string> {
   const socket = connect(port, HOST).end(`${lines.join('\r\n')}\r\n`, 'latin1');
   return (await buffer(socket)).toString('latin1').replaceAll('\r\n', ' ').trimEnd();
 }
 
-/** The next messages of a subscriber, each as `channel message`. */
+/** Resolves with the next `count` messages that `subscriber` receives, each formatted as `channel message`. */
 export function heard(subscriber: Redis, count: number): Promise<string[]> {
   return new Promise((resolve) => {
     const all: string[] = [];

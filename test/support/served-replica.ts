@@ -1,4 +1,4 @@
-// A real replica behind a real server, in a folder of its own.
+// Test fixture: a real node behind a real server, in a temporary data directory.
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import type { FrontKind } from '../../ts/server/fronts/front.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
@@ -10,7 +10,7 @@ export interface Served {
   readonly replica: ReplicaNode;
 }
 
-/** Opens a single replica and a server in front of it, runs `body`, and leaves nothing behind. */
+/** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
 export async function withServed(
   kind: FrontKind,
   body: (served: Served) => Promise<void>,
@@ -26,7 +26,7 @@ export async function withServed(
   });
 }
 
-/** port 0: any. */
+/** Starts a standalone node and its server. With port 0, the OS chooses the port. */
 export async function serve(
   kind: FrontKind,
   dir: string,

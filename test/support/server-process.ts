@@ -4,13 +4,13 @@ import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { cleanEnvironment, MAIN } from './cli.js';
 
-/** Which program runs, and what is added to its environment. */
+/** The CLI to run, and additional environment variables for it. */
 export interface Launch {
   readonly executable: string;
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** A process of `eraft serve`, and what it says. */
+/** An `eraft serve` process and its captured output. */
 export class Server {
   readonly #child: ChildProcess;
   readonly #said: string[] = [];
@@ -28,7 +28,7 @@ export class Server {
     child.once('exit', () => this.#lines.emit('line'));
   }
 
-  /** Resolves when it serves clients. */
+  /** Starts the current build, and resolves when it is serving clients. */
   static start(dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
     return Server.launch({ executable: MAIN, env: {} }, dir, port, peerPort, ...more);
   }
@@ -40,7 +40,7 @@ export class Server {
       [how.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...more],
       {
         env: cleanEnvironment(how.env),
-        stdio: ['pipe', 'pipe', 'pipe'], // it ends with this process, whatever becomes of it,
+        stdio: ['pipe', 'pipe', 'pipe'], // with --until-input-ends, the child exits when this process does
       },
     );
     const server = new Server(child);
@@ -56,15 +56,19 @@ export class Server {
     return this.#said;
   }
 
-  /** Resolves when it has said so. @throws AssertionError (rejects) when it ends before */
+  /**
+   * Resolves when a line of the output matches `pattern`.
+   *
+   * @throws AssertionError if the process exits first.
+   */
   async says(what: RegExp): Promise<void> {
     while (!this.#said.some((line) => what.test(line))) {
-      assert.ok(this.#isRunning, `it ended without a word of ${what}:\n${this.#said.join('\n')}`);
+      assert.ok(this.#isRunning, `the server exited without logging ${what}:\n${this.#said.join('\n')}`);
       await once(this.#lines, 'line');
     }
   }
 
-  /** Resolves when the process is gone. */
+  /** Sends `signal` and waits for the process to exit. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     if (!this.#isRunning) return;
     const ended = once(this.#child, 'exit');

@@ -1,16 +1,19 @@
-// The project's own sources, as text: what the checks of structure look at.
+// Reads the repository's source files as text, for the checks in test/checks.
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-/** The clone. This file runs from build/test/support. */
+/** The repository root. This file runs from build/test/support. */
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export function readText(path: string): string {
   return readFileSync(join(ROOT, path), 'utf8');
 }
 
-/** Paths, relative to the clone, of all files under `folder` that end in one of `endings`. Empty if there is none. */
+/**
+ * Returns the sorted paths, relative to the repository root, of all files under `directory` that end with one of
+ * `suffixes`.
+ */
 export function listFiles(folder: string, endings: readonly string[]): string[] {
   const found = readdirSync(join(ROOT, folder), { recursive: true, withFileTypes: true });
   return found
@@ -21,11 +24,13 @@ export function listFiles(folder: string, endings: readonly string[]): string[] 
 
 export interface Import {
   readonly specifier: string;
-  /** `import type …` and `export type …`: gone at run time. */
+  /** True for `import type` and `export type`, which do not exist at run time. */
   readonly typeOnly: boolean;
 }
 
-/** What a TypeScript file imports, statically or by `import('…')` and `require('…')` of a literal. */
+/**
+ * Returns the static imports of a TypeScript file, and its `import()` and `require()` calls with a literal argument.
+ */
 export function importsOf(text: string): Import[] {
   const code = text.replaceAll(/\/\*[\s\S]*?\*\//g, '').replaceAll(/^\s*\/\/.*$/gm, '');
   const found: Import[] = [];
@@ -45,7 +50,7 @@ export function importsOf(text: string): Import[] {
   return found;
 }
 
-/** The source that a relative import names; undefined for packages and builtin modules. */
+/** Returns the source path of a relative import. Returns undefined for packages and built-in modules. */
 export function resolveImport(from: string, specifier: string): string | undefined {
   if (!specifier.startsWith('.')) return undefined;
   const path = resolve(ROOT, dirname(from), specifier);

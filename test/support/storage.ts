@@ -1,4 +1,4 @@
-// A storage, and what a host does with it: records in order, waiting by onProgress alone.
+// Drives the storage engine directly, in place of the multi-Raft layer.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -28,7 +28,7 @@ import {
 export const GROUP = 1;
 const NO_STATES = new Float64Array(0);
 
-/** Small, so that tests are quick; the sizes of the log hold every legal record. */
+/** Small sizes that keep tests fast. A WAL segment is still large enough for the largest valid record. */
 export const SMALL = {
   segmentBytes: 16 * MiB,
   tailBytes: 1 * MiB,
@@ -37,14 +37,14 @@ export const SMALL = {
   readThreads: 1,
 } as const;
 
-/** A new folder, removed when the test ends. */
+/** Creates a temporary directory that is removed when the test ends. */
 export function folder(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'eraft-storage-'));
   t.after(() => rmSync(path, { recursive: true, force: true }));
   return path;
 }
 
-/** A CommandBatch of puts. */
+/** Encodes a `CommandBatch` with one put per entry. */
 export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
   const scratch = new CommandScratch();
   for (const [key, value] of Object.entries(entries)) scratch.add(COMMAND.put, 0, 0, key, value);
@@ -56,7 +56,7 @@ export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
 
 const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
-/** { length, tag, bytes, padding }. */
+/** Encodes one part of a record: length, tag, bytes and padding to a multiple of 8. */
 export function framed(tag: number, bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(padded(PART_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
@@ -79,7 +79,10 @@ export interface Result {
   readonly batches: readonly Uint8Array[];
 }
 
-/** One thread's storage with the bookkeeping of a host that is alone: its own log positions, and waiting. */
+/**
+ * Wraps a storage handle for a single-replica group. It tracks the log position, builds records and waits for the
+ * engine.
+ */
 export class Held {
   readonly storage: Storage;
   index = 0;
@@ -106,14 +109,14 @@ export class Held {
     return held;
   }
 
-  /** As `attachStorage` gives it. */
+  /** Wraps the handle that `open` returns, such as one from `attachStorage`. */
   static of(open: (onProgress: () => void) => Storage): Held {
     let held: Held | undefined;
     held = new Held(open(() => held?.progress()));
     return held;
   }
 
-  /** What onProgress calls. */
+  /** The storage's `onProgress` callback. Wakes `waitUntil`. */
   progress(): void {
     this.#wake();
   }
@@ -125,7 +128,7 @@ export class Held {
     this.revision = Math.max(group.nextRevision, 1);
   }
 
-  /** The next record with these batches, sealed. */
+  /** Builds and seals the next record from these batches. Without batches, builds a no-op entry. */
   record(...batches: readonly Uint8Array[]): Uint8Array {
     const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
@@ -146,13 +149,13 @@ export class Held {
     return slab;
   }
 
-  /** Submits the next record. @returns its ticket */
+  /** Submits the next record to the WAL, and returns its WAL sequence number. */
   submit(...batches: readonly Uint8Array[]): number {
     const record = this.record(...batches);
     return this.storage.log.submit(record, 0, record.length, NO_STATES, 0);
   }
 
-  /** Waits by onProgress until `done`; `poll` has been called right before it. */
+  /** Waits until `condition` is true. Polls the storage before each check, and checks again only after `onProgress`. */
   async until(done: () => boolean): Promise<void> {
     for (;;) {
       const called = new Promise<void>((resolve) => {
@@ -164,7 +167,7 @@ export class Held {
     }
   }
 
-  /** onProgress does not keep the process alive; a timer does while a test waits for it. */
+  /** `onProgress` does not keep the process alive, so a timer does that during the wait. */
   async #alive(called: Promise<void>): Promise<void> {
     const timer = setInterval(() => undefined, 60_000);
     try {
@@ -174,7 +177,7 @@ export class Held {
     }
   }
 
-  /** Submits, waits for the disk, applies, waits for that. */
+  /** Submits the batches as one entry, and waits until the entry is durable and applied. */
   async write(...batches: readonly Uint8Array[]): Promise<void> {
     const ticket = this.submit(...batches);
     const { index } = this;
@@ -183,6 +186,7 @@ export class Held {
     await this.until(() => this.storage.machine.applied(GROUP) >= index);
   }
 
+  /** Reads `key` from memory only. Returns undefined if the key does not exist, and null on a cache miss. */
   peek(key: string): string | undefined | null {
     const out = new Uint8Array(1 * MiB);
     const bytes = this.storage.machine.peek(GROUP, Buffer.from(key), out);
@@ -230,7 +234,7 @@ export class Held {
     return found;
   }
 
-  /** Waits for the next answers. */
+  /** Waits until the engine has responses, and returns them. */
   async nextAnswers(): Promise<Answer[]> {
     await this.until(() => this.storage.poll().answersBytes > 0);
     return this.answers();
@@ -241,7 +245,7 @@ export class Held {
   }
 }
 
-/** Of everything, in order. */
+/** Encodes the body of a forward scan over all keys. */
 export function scanRequest(limit: number, snapshot: number): Uint8Array {
   const request = {
     linearizable: true,

@@ -1,4 +1,4 @@
-// What the children of process.test.ts do: one part, on one folder.
+// The child process of `StoreChildProcess`. Usage: `node store-child.js <scenario> <data directory>`.
 import { Worker } from 'node:worker_threads';
 import { EraftError, Store } from '../../ts/index.js';
 
@@ -9,14 +9,14 @@ function say(line: string): void {
 }
 
 const parts: Readonly<Record<string, () => Promise<void>>> = {
-  /** Opens, writes, and does nothing more: the process must end by itself. */
+  /** Opens a store, writes once and leaves the store open. The process must still exit by itself. */
   async idle() {
     const store = await Store.open({ dir });
     await store.put('idle', '1');
     say('written');
   },
 
-  /** Waits for ready() and close() alone, with nothing else to keep it alive. */
+  /** Awaits `ready`, a write and `close`. These calls alone must keep the process alive. */
   async waits() {
     const store = await Store.open({ dir });
     await store.ready();
@@ -25,7 +25,7 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     say('closed');
   },
 
-  /** Leaves at once, with an open store and calls under way. */
+  /** Calls `process.exit` with an open store and writes in flight. */
   async exits() {
     const store = await Store.open({ dir });
     for (let n = 0; n < 100; n += 1) void store.put(`exit${n}`, 'x'.repeat(1000));
@@ -34,7 +34,7 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     process.exit(7);
   },
 
-  /** Writes until it is killed, and says what was acknowledged. */
+  /** Writes until the process is killed, and prints the number of each acknowledged round. */
   async writes() {
     const store = await Store.open({ dir });
     for (let n = 1; ; n += 1) {
@@ -44,14 +44,14 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     }
   },
 
-  /** Holds the folder until it is killed. */
+  /** Keeps the data directory open until the process is killed. */
   async holds() {
     await Store.open({ dir });
     say('open');
     setInterval(() => undefined, 1000);
   },
 
-  /** Tries the folder in another thread while this one has it open. */
+  /** Opens the data directory, then runs the scenario `tries` on it in a worker thread. */
   async threads() {
     const store = await Store.open({ dir });
     const worker = new Worker(new URL(import.meta.url), { argv: ['tries', dir], stdout: false });
@@ -59,7 +59,10 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     await store.close();
   },
 
-  /** Its logger and its listeners throw: that is theirs to handle, and the store goes on. */
+  /**
+   * Uses a logger and event listeners that throw. The exceptions must surface as uncaught, and the store must keep
+   * working.
+   */
   async throws() {
     const thrown = new Set<string>();
     process.on('uncaughtException', ({ message }) => thrown.add(message));
@@ -74,6 +77,7 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     say([...thrown].sort().join());
   },
 
+  /** Tries to open the data directory, and prints 'opened' or the error code. */
   async tries() {
     const result = await Store.open({ dir }).then(
       () => 'opened',

@@ -5,7 +5,9 @@ import { TEST_MS, withFolder } from './directories.js';
 
 export type Open = (options?: Partial<StoreOptions>, environment?: StoreEnvironment) => Promise<Store>;
 
-/** A test with a folder. Whatever it opens is closed after it. */
+/**
+ * Registers a test with a temporary data directory. All stores that the test opens with `open` are closed afterwards.
+ */
 export function storesTest(name: string, body: (open: Open, dir: string) => Promise<void>): void {
   test(name, { timeout: TEST_MS }, () =>
     withFolder(async (dir) => {

@@ -2,7 +2,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 
 const ATTEMPTS_MAX = 600;
 
-/** Asks again until `look` does not throw: for programs that tell nobody when something has changed. */
+/**
+ * Calls `check` every 100 ms until it does not throw, and returns its result. Rethrows the last error after 600
+ * attempts.
+ */
 export async function until<T>(look: () => T | Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {

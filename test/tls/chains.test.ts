@@ -1,4 +1,5 @@
-// Certificates below an intermediate, as other authorities make them.
+// Tests certificate chains with an intermediate CA, as external authorities issue them, and certificate renewal with
+// `eraft cert`.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -12,7 +13,7 @@ import { storesTest } from '../support/stores.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
+storesTest('a node rejects its own certificate chain if its peers would reject it', async (_, dir) => {
   const make = (name: string, issuer: string, ...extensions: string[]): string => {
     const own = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
     const signed = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
@@ -34,7 +35,7 @@ storesTest('a node takes a chain only if other nodes would', async (_, dir) => {
   assertGolden('name constraint', constrained.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'));
 });
 
-storesTest('a renewal drops no host unnoticed', async (_, dir) => {
+storesTest('a renewal that omits a host of the old certificate is rejected', async (_, dir) => {
   await eraft(['cert', 'init', 'db1,10.0.0.1', '--dir', dir]);
   const renew = (hosts: string) => eraft(['cert', 'node', '1', hosts, '--force', '--dir', dir]);
   const dropping = await renew('db1');

@@ -1,4 +1,4 @@
-// The ports for clients, with TLS.
+// Tests TLS on the WebSocket, HTTP and Redis listeners.
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -45,7 +45,7 @@ async function refused(address: string, tls: ClientTlsOptions | undefined, label
 }
 
 for (const server of FRONTS) {
-  storesTest(`${server}: every door serves over TLS, and none without`, async (open, dir) => {
+  storesTest(`${server}: with TLS enabled, every protocol works over TLS and rejects plaintext`, async (open, dir) => {
     const pems = await ofNode(1);
     const store = await open({ dir: join(dir, 'data'), tls: await inFiles(dir, pems) });
     const { address, redisAddress = '' } = await store.serve({ ...DOORS, server });
@@ -68,13 +68,13 @@ for (const server of FRONTS) {
     const { body } = await httpGet(address, '/metrics', { tls: { ca }, timeoutMs });
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(end) / 1_000}$`, 'm'));
 
-    // uWebSockets.js closes the connection without an answer, so the client retries until its timeout.
+    // uWebSockets.js closes the connection without a response, so the client retries until its timeout.
     const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 5_000 : timeoutMs });
     const plain = await rejectionMessage(connecting, server === 'uws' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS');
     assertGolden(`client: no TLS, ${server}`, plain);
     assert.doesNotMatch(await knock(address, undefined, get('/v1/kv/a')), /200/);
     assertGolden('port: no TLS', clientRefusal(await knock(redisAddress, undefined, 'GET a\r\n')));
-    // Who says nothing does not keep it from closing.
+    // Idle connections must not prevent the store from closing.
     for (const at of [address, redisAddress])
       await once(
         connect(parseHostPort(at)).on('error', () => undefined),
@@ -82,13 +82,13 @@ for (const server of FRONTS) {
       );
   });
 
-  storesTest(`${server}: a client with TLS never goes on without`, async (open) => {
+  storesTest(`${server}: a TLS client does not fall back to plaintext`, async (open) => {
     const { address } = await (await open()).serve({ listen: ANYWHERE, server });
     await refused(address, { ca }, 'client: server without TLS');
   });
 }
 
-storesTest('a client believes only its authority, for the host that it has dialled', async (open) => {
+storesTest('a client accepts only a server certificate from its CA that is valid for the dialled host', async (open) => {
   const store = await open();
   const { address } = await store.serve({ listen: ANYWHERE, tls: await ofNode(1, { hosts: ['db.example'] }) });
   await refused(address, { ca }, 'client: server certificate for another host');
@@ -99,7 +99,7 @@ storesTest('a client believes only its authority, for the host that it has diall
   assert.equal((await store.metrics()).tls?.name, 'eraft-node-1');
 });
 
-storesTest("every door refuses no certificate, a foreign one, an expired one and a node's", async (open) => {
+storesTest('with requireClientCert, every protocol rejects a missing, untrusted, expired or node certificate', async (open) => {
   const store = await open({ tls: { ...(await ofNode(1)), requireClientCert: true } });
   const { address, redisAddress = '' } = await store.serve(DOORS);
   const callers = [
@@ -121,7 +121,7 @@ storesTest("every door refuses no certificate, a foreign one, an expired one and
   await refused(address, { ca }, 'client: no client certificate');
 });
 
-storesTest('with access control, a certificate is its user at every door', async (open) => {
+storesTest('with access control, a client certificate authenticates its user on every protocol', async (open) => {
   const store = await open({ tls: await ofNode(1), auth: true });
   await store.users.add('alice', { certificate: true, read: ['a'] });
   await store.put('a', 'yes');
@@ -140,7 +140,7 @@ storesTest('with access control, a certificate is its user at every door', async
   }
 });
 
-storesTest('while TLS is optional, callers without it are served and counted', async (open) => {
+storesTest('while TLS is optional, plaintext clients are served and counted', async (open) => {
   const store = await open({ tls: { ...(await ofNode(1)), optional: true } });
   await assert.rejects(store.serve({ ...DOORS, server: 'uws' }), /--server ws/);
   const { address, redisAddress = '' } = await store.serve(DOORS);
@@ -154,10 +154,10 @@ storesTest('while TLS is optional, callers without it are served and counted', a
   await until(async () => (await store.metrics()).tls?.plainConnections === 0);
 });
 
-test('who hangs up in the handshake frees its place, without a timer', { timeout: timeoutMs }, async () => {
+test('a client that disconnects during the handshake frees its slot without waiting for a timeout', { timeout: timeoutMs }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await ofNode(1), { clock });
-  const gate = tls.gate({ callers: 'clients', pass: () => assert.fail('it has come in'), refusal: String });
+  const gate = tls.gate({ callers: 'clients', pass: () => assert.fail('the connection must not be accepted'), refusal: String });
   const server = createServer({ allowHalfOpen: true }, (socket) => gate.take(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
@@ -167,13 +167,13 @@ test('who hangs up in the handshake frees its place, without a timer', { timeout
   await once(server.close(), 'close');
 });
 
-test('silent strangers give way to who comes after them', { timeout: timeoutMs }, async () => {
+test('when too many handshakes are pending, an idle one is evicted for the new connection', { timeout: timeoutMs }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await ofNode(1), { clock });
   const gate = tls.gate({
     callers: 'clients',
     waitingMax: 2,
-    pass: () => assert.fail('it has come in'),
+    pass: () => assert.fail('the connection must not be accepted'),
     refusal: String,
   });
   const server = createServer((socket) => gate.take(socket));
@@ -185,7 +185,7 @@ test('silent strangers give way to who comes after them', { timeout: timeoutMs }
   await once(server.close(), 'close');
 });
 
-storesTest('beyond loopback, no port opens unprotected', async (open) => {
+storesTest('a port on a non-loopback address does not open without TLS and authentication', async (open) => {
   const tls = await ofNode(1);
   const listen = '192.0.2.1:2470';
   await assert.rejects(open({ listen }), /eraft cert init/);
@@ -199,7 +199,7 @@ storesTest('beyond loopback, no port opens unprotected', async (open) => {
   assertGolden('address of another machine', await rejectionMessage(guarded.serve({ listen, tls }), 'ERAFT_IO'));
 });
 
-storesTest('nobody else can read the files of a store, whatever the umask', async (open, parent) => {
+storesTest("a store's files are accessible only to their owner, regardless of the umask", async (open, parent) => {
   const dir = join(parent, 'data');
   const exposed = async (): Promise<string[]> => {
     const names = ['.', ...(await readdir(dir, { recursive: true }))];

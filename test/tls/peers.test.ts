@@ -1,4 +1,4 @@
-// The port for nodes: who gets in with which certificate.
+// Tests which certificates the peer port accepts.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -24,7 +24,7 @@ import { maskDates, peerRefusal } from './refusals.js';
 const assertGolden = goldenFile(import.meta.url);
 const free = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-/** Certificates that must not pass for node `id`, each with the label of its refusal in the golden file. */
+/** Returns certificates that must not be accepted as node `id`, each with the label of its error in the golden file. */
 async function impostorsOf(id: number) {
   return [
     [await ofNode(id, {}, THEIRS), 'untrusted certificate'],
@@ -44,7 +44,7 @@ function first(frame: Uint8Array): Uint8Array {
   return frame;
 }
 
-storesTest('a node starts only with its own certificate, and never tells its key', async (open) => {
+storesTest('a node starts only with its own certificate, and errors do not reveal its private key', async (open) => {
   const listen = await free();
   const refusal = async (tls: TlsOptions): Promise<string> =>
     maskDates(await rejectionMessage(open({ listen, tls }), 'ERAFT_TLS'));
@@ -55,12 +55,12 @@ storesTest('a node starts only with its own certificate, and never tells its key
   assertGolden('start: missing key file', await refusal({ ...tls, key: 'absent.key' }));
   const encoded = await refusal({ ...tls, key: btoa(tls.key) });
   assert.ok(!encoded.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
-  // Whether the key is also too long for a file name depends on its random bytes.
+  // The rest of the message varies: depending on its random bytes, the key may also be too long for a file name.
   assertMentions(encoded, 'tls.key');
   assertGolden('start: encoded key', encoded.split(':')[0] ?? '');
 });
 
-storesTest('only its certificate speaks for a member, whoever has called', async (open) => {
+storesTest("a peer must present its own node's certificate, on both outgoing and incoming connections", async (open) => {
   const peers = { 1: await free(), 2: await free(), 3: await free() };
   const [impostors, real] = [await impostorsOf(2), await ofNode(2)];
   const heard: Buffer[] = [];
@@ -84,7 +84,7 @@ storesTest('only its certificate speaks for a member, whoever has called', async
     const refusals: string[] = [];
     await using _ = await start(refusals);
     await until(() => heard.length > 0 || refusals.length > 0);
-    assert.equal(heard.length, 0, `it has spoken to an impostor: ${label}`);
+    assert.equal(heard.length, 0, `the node sent data to an impostor: ${label}`);
     assertGolden(`outgoing: ${label}`, refusals[0] ?? '');
   }
   server.setSecureContext(real);
@@ -92,7 +92,7 @@ storesTest('only its certificate speaks for a member, whoever has called', async
   await until(() => heard.length > 0);
   server.close();
 
-  // All that they say is right.
+  // The hello is valid, so only the certificate can cause a rejection.
   const its = decodePeerHello(new Uint8Array(heard[0] ?? []).slice(PEER_PREFIX_BYTES));
   const hello = first(encodePeerHello({ ...its, replica: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }));
   for (const [tls, label] of [...EMPTY_HANDED, ...impostors])
@@ -102,13 +102,14 @@ storesTest('only its certificate speaks for a member, whoever has called', async
   assert.ok((await knock(peers[1], real, hello)).includes(its.founders));
 });
 
-storesTest('a certificate joins as the node that it names, once', async (open, dir) => {
+storesTest('a node joins under the id in its certificate, and that id cannot join again', async (open, dir) => {
   const peers = { 1: await free(), 2: await free() };
   const found = async (id: number) =>
     open({ dir: join(dir, `${id}`), id, peers, auth: id === 2, tls: await ofNode(id) });
   const [store] = await Promise.all([found(1), found(2)]);
   await store.put('a', 'b');
-  for (const key of 'xyz') await store.put(key, seededBytes(1_000_000, key)); // to catch up with
+  // Data that the joining nodes must catch up on.
+  for (const key of 'xyz') await store.put(key, seededBytes(1_000_000, key));
   const { address } = await store.serve({ listen: ANYWHERE });
   const ids = async (): Promise<number[]> => (await store.cluster.nodes()).map(({ id }) => id);
   const joining = async (at: string, tls: Pems | undefined) => {
@@ -144,7 +145,7 @@ storesTest('a certificate joins as the node that it names, once', async (open, d
   assert.deepEqual(await ids(), [1, 2, 3]);
 });
 
-storesTest('a state machine is replicated over TLS', async (_, dir) => {
+storesTest('a replicated state machine with TLS commits proposals and rejects plaintext peers', async (_, dir) => {
   const peers = { 1: await free(), 2: await free() };
   const stateMachine = () => ({
     apply: () => ['done'],

@@ -1,4 +1,4 @@
-// `eraft cert`, and a cluster of processes that turns TLS on as docs/encryption.md says.
+// Tests `eraft cert`, and enabling TLS in a cluster of processes as docs/encryption.md describes.
 import assert from 'node:assert/strict';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,7 +16,9 @@ import { clientRefusal, peerRefusal } from './refusals.js';
 const assertGolden = goldenFile(import.meta.url);
 const IDS = [1, 2, 3];
 
-/** Counts up without a pause while `work` runs. No call may fail. @returns how often */
+/**
+ * Increments a counter continuously while `work` runs, and returns the number of increments. Rejects if any call fails.
+ */
 async function underLoad(
   endpoints: string,
   tls: ClientTlsOptions | undefined,
@@ -34,7 +36,7 @@ async function underLoad(
   return count;
 }
 
-test('a cluster turns TLS on node by node, and no write is lost or fails', { timeout: 240_000 }, () =>
+test('when TLS is enabled by rolling restarts, no write fails or is lost', { timeout: 240_000 }, () =>
   withFolder(async (dir) => {
     const certs = join(dir, 'certs');
     const cert = (...args: string[]) => eraft(['cert', ...args, '--dir', certs]);

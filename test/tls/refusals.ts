@@ -1,18 +1,19 @@
-// Extracts the reason from a TLS refusal. All causes share the code ERAFT_TLS, so tests compare reasons with golden files.
+// Helpers that extract the reason from a TLS rejection. All causes share the code ERAFT_TLS, so tests compare the
+// reasons with golden files.
 import assert from 'node:assert/strict';
 import { decodeError } from '../../ts/proto/control-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, readPeerPrefix } from '../../ts/proto/peer-frames.js';
 import { decodePeerRefusal } from '../../ts/proto/peer-hello.js';
 
-/** Asserts that an HTTP or Redis port has answered with ERAFT_TLS, and returns the reason. */
+/** Asserts that an HTTP or Redis port responded with ERAFT_TLS, and returns the reason. */
 export function clientRefusal(answer: string): string {
   const reason = /^(?:HTTP\/1.1 403.*\r\n\r\n|-ERR )ERAFT_TLS: ([^\r\n]+)/s.exec(answer)?.[1];
-  assert.ok(reason !== undefined, `not a TLS refusal: ${answer}`);
+  assert.ok(reason !== undefined, `not a TLS rejection: ${answer}`);
   return reason;
 }
 
-/** Asserts that a peer port has refused a connection or a join request with ERAFT_TLS, and returns the reason. */
+/** Asserts that a peer port rejected a connection or a join request with ERAFT_TLS, and returns the reason. */
 export function peerRefusal(answer: string): string {
   const frame = new Uint8Array(Buffer.from(answer, 'latin1'));
   const { kind } = readPeerPrefix(frame, 0, frame.length);

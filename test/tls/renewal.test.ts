@@ -1,4 +1,4 @@
-// Files that change under a running node.
+// Tests reloading of TLS files while a node is running.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { rename, rm, symlink } from 'node:fs/promises';
@@ -33,7 +33,7 @@ const assertGolden = goldenFile(import.meta.url);
 const BOTH = ca + THEIRS.cert;
 
 describe('renewal', { concurrency: true }, () => {
-  storesTest('files that do not work are not taken', async (_, dir) => {
+  storesTest('invalid TLS files are reported, and the previous ones stay in use', async (_, dir) => {
     let look = (): unknown => undefined;
     const after = (_ms: number, run: () => void) => {
       look = run;
@@ -66,7 +66,7 @@ describe('renewal', { concurrency: true }, () => {
     }
     await rm(pathsIn(dir).key);
     assertGolden('missing key file', await problem());
-    await inFiles(dir, { ...old, ca }); // the second authority is not written yet
+    await inFiles(dir, { ...old, ca }); // Simulates a partly written file that still lacks the second CA.
     await look();
     assert.deepEqual(tls.material.texts, old);
     await inFiles(dir, next);
@@ -75,7 +75,7 @@ describe('renewal', { concurrency: true }, () => {
   });
 
   for (const server of FRONTS) {
-    storesTest(`${server}: a swapped link renews the certificate, and connections stay`, async (open, dir) => {
+    storesTest(`${server}: swapping a symlink renews the certificate without closing connections`, async (open, dir) => {
       const mount = async (version: string): Promise<string> => {
         const pems = await ofNode(1);
         await inFiles(join(dir, version), pems);
@@ -99,7 +99,7 @@ describe('renewal', { concurrency: true }, () => {
     });
   }
 
-  storesTest('a shared folder is taken over while its files are broken', async (open, dir) => {
+  storesTest('a process can take over a shared directory while the TLS files are invalid', async (open, dir) => {
     const options = { dir: join(dir, 'data'), shared: true, tls: await inFiles(dir, await ofNode(1)) };
     const [holder, other] = [await open(options), await open(options)];
     await inFiles(dir, { key: '' });
@@ -108,7 +108,7 @@ describe('renewal', { concurrency: true }, () => {
   });
 
   storesTest(
-    'the authority is replaced in a running cluster, and those of the old one are put out',
+    'when the CA is replaced in a running cluster, clients of the old CA are disconnected and rejected',
     async (open, dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
       let renewals = 0;

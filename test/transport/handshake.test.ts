@@ -1,4 +1,4 @@
-// What replicas say to each other before anything else: who is meant when they do not agree.
+// Tests the peer handshake: a rejection must name the right node as the cause.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { infoOf } from '../../ts/base/feature-level.js';
@@ -21,7 +21,7 @@ function hello(more: Partial<PeerHello>): PeerHello {
   return { ...infoOf(BUILD), ...facts, ...more } as PeerHello;
 }
 
-test('a replica that was emptied does not say of the members that they were removed', () => {
+test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
   const refusal = judgeHello(view({}), hello({ knownUid: 'old' }), null);
   assert.deepEqual([refusal?.code, refusal?.about], ['ERAFT_REPLICA_UNKNOWN', 1]);
   assertGolden('emptied replica', refusal?.told ?? '');
@@ -31,7 +31,7 @@ test('a replica that was emptied does not say of the members that they were remo
   assertGolden('removed replica', gone?.told ?? '');
 });
 
-test('who runs in the place of another says so', () => {
+test('a node that is dialled under another node id suggests eraft node replace', () => {
   const refusal = judgeHello(view({}), hello({ to: 4 }), null);
   assert.match(refusal?.told ?? '', /eraft node replace 4 1\b/);
 });

@@ -1,4 +1,4 @@
-// Networks over real sockets, each with a host that notes what it is told.
+// Helpers for transport tests: networks on real sockets, each with a handler that records its callbacks.
 import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../ts/base/clock.js';
@@ -18,12 +18,12 @@ export const FOUNDERS = 'f'.repeat(32);
 export const uidOf = (id: number): string => `00000000000000a${id}`;
 
 export interface Note {
-  readonly what: 'hello' | 'connected' | 'trouble' | 'listening' | 'frame';
+  readonly what: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
   readonly id: number;
   readonly value: unknown;
 }
 
-/** Judges as a replica does, and notes everything. */
+/** A handler that validates hellos as a real node does, and records every callback. */
 export class NotingHost implements NetworkHost {
   readonly notes: Note[] = [];
   readonly members = new Map<number, string | null>();
@@ -58,7 +58,7 @@ export class NotingHost implements NetworkHost {
   }
 
   onGuest(): void {
-    // tests of this room ask no such questions
+    // The transport tests send no join requests.
   }
 
   hello(to: number): PeerHello {
@@ -86,7 +86,7 @@ export class NotingHost implements NetworkHost {
   }
 
   onTrouble(id: number, trouble: Trouble | null): void {
-    this.#note({ what: 'trouble', id, value: trouble });
+    this.#note({ what: 'peerError', id, value: trouble });
   }
 
   onListening(problem: string): void {
@@ -97,13 +97,13 @@ export class NotingHost implements NetworkHost {
     this.#note({ what: 'frame', id: from, value: { kind, head: head.slice(), tail: Buffer.from(tail).toString() } });
   }
 
-  /** The first note, of those there are or the next ones, that `is` true of. What never comes ends the test. */
+  /** Resolves with the first past or future event that satisfies `predicate`. Rejects after `WAIT_TIMEOUT_MS`. */
   async until(is: (note: Note) => boolean): Promise<Note> {
     const signal = AbortSignal.timeout(GIVE_UP_MS);
     for (;;) {
       const found = this.notes.find(is);
       if (found !== undefined) return found;
-      await once(this.#news, 'note', { signal });
+      await once(this.#news, 'recorded', { signal });
     }
   }
 
@@ -113,13 +113,13 @@ export class NotingHost implements NetworkHost {
 
   async trouble(code: string): Promise<Trouble> {
     const fits = (t: Trouble | null): boolean => t?.code === code;
-    const note = await this.until((n) => n.what === 'trouble' && fits(n.value as Trouble | null));
+    const note = await this.until((n) => n.what === 'peerError' && fits(n.value as Trouble | null));
     return note.value as Trouble;
   }
 
   #note(note: Note): void {
     this.notes.push(note);
-    this.#news.emit('note');
+    this.#news.emit('recorded');
   }
 }
 
@@ -127,7 +127,7 @@ export class NotingLogger implements Logger {
   readonly lines: string[] = [];
   /** The `event` fields of warnings. */
   readonly events: unknown[] = [];
-  /** Pauses before attempts to dial a peer; ms. */
+  /** The logged delays before each new attempt to dial a peer. */
   readonly retries: number[] = [];
   debug(_: string, { retryMs }: Record<string, unknown> = {}): void {
     if (typeof retryMs === 'number') this.retries.push(retryMs);
@@ -148,16 +148,17 @@ export interface Place {
   readonly logger: NotingLogger;
 }
 
-/** A network for replica `id` on a port of the system's choice, not started. */
+/** Creates a network for node `id`, without starting it. By default it listens on an ephemeral port. */
 export function place(id: number, host = new NotingHost(id), queueBytesMax = 1 << 20, listen = '127.0.0.1:0'): Place {
   const logger = new NotingLogger();
-  const nobody = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const)); // refuses: real addresses follow
+  // Connections to these placeholders are refused. Tests set the real addresses later.
+  const nobody = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));
   const clock = systemClock({ keepAlive: true });
   const options = { id, listen, peers: nobody, clock, random: () => 0.5, logger, queueBytesMax };
   return { network: new TcpNetwork({ ...options, keepAlive: true, pingMs: 50 }), host, logger };
 }
 
-/** Starts all of them and tells them of each other. */
+/** Starts all nodes, and gives each one the addresses of the others. */
 export async function meet(...places: readonly Place[]): Promise<void> {
   for (const { network, host } of places) await network.start(host);
   for (const a of places) {
@@ -169,7 +170,7 @@ export async function closeAll(...places: readonly Place[]): Promise<void> {
   await Promise.all(places.map(({ network }) => network.close()));
 }
 
-/** A bare connection to a network's port. */
+/** Opens a raw TCP connection to the peer port of a network. */
 export async function dial(to: TcpNetwork): Promise<Socket> {
   const socket = connect(to.port, '127.0.0.1');
   socket.on('error', () => undefined);
@@ -177,7 +178,7 @@ export async function dial(to: TcpNetwork): Promise<Socket> {
   return socket;
 }
 
-/** A server that stands where a replica should, and does what `onSocket` says. */
+/** Starts a TCP server that stands in for a peer, and passes each connection to `onSocket`. */
 export async function impostor(onSocket: (socket: Socket) => void): Promise<{ server: Server; address: string }> {
   const server = createServer((socket) => {
     socket.unref();
@@ -187,11 +188,14 @@ export async function impostor(onSocket: (socket: Socket) => void): Promise<{ se
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   const address = server.address();
-  if (address === null || typeof address === 'string') throw new Error('no port');
+  if (address === null || typeof address === 'string') throw new Error('the server has no TCP address');
   return { server, address: `127.0.0.1:${address.port}` };
 }
 
-/** What a connection carries when these frames are sent on it, from its beginning. Each has its tail in it. */
+/**
+ * Returns the bytes of a new connection that carries `frames`, numbered from zero. Each frame must already include its
+ * tail.
+ */
 export function wire(...frames: readonly Uint8Array[]): Buffer {
   for (const [i, frame] of frames.entries()) numberPeerFrame(frame, i);
   return Buffer.concat(frames);

@@ -1,4 +1,4 @@
-// The network in virtual time, where it has to behave as TCP does.
+// Tests the in-memory network in virtual time. It must behave like the TCP network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
@@ -6,7 +6,7 @@ import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js'
 import { MemoryHub } from '../../ts/transport/memory-network.js';
 import type { NetworkHost } from '../../ts/transport/network.js';
 
-/** A replica that says its term and notes those that it hears. */
+/** A handler that sends its term in each hello, and records the terms in the hellos that it receives. */
 class Speaker implements NetworkHost {
   term = 0;
   readonly heard: number[] = [];
@@ -50,29 +50,29 @@ class Speaker implements NetworkHost {
 }
 
 for (const mendAll of [false, true]) {
-  test(`a hello that was said during a cut arrives when it is mended, once (${mendAll ? 'all' : 'one way'})`, async () => {
+  test(`hellos that are sent during a partition arrive as one current hello after healing (${mendAll ? 'all' : 'one way'})`, async () => {
     const time = new VirtualTime();
     const hub = new MemoryHub({
       clock: new ProcessClock(time),
       random: () => 0,
       delayMs: 1,
       jitterMs: 0,
-      queueBytesMax: 1, // no hello is too much
+      queueBytesMax: 1, // Hellos are exempt from the queue limit.
     });
     const [one, two] = [new Speaker(1), new Speaker(2)];
     const network = hub.endpoint(1);
     await network.start(one);
     await hub.endpoint(2).start(two);
-    assert.deepEqual(two.heard, [0, 0], 'what follows from what it has heard is told as well');
+    assert.deepEqual(two.heard, [0, 0], 'a second hello must follow the initial exchange');
     hub.cut(1, 2);
     for (one.term = 1; one.term < 3; one.term++) network.announce();
     time.runTo(10);
-    assert.deepEqual(two.heard, [0, 0], 'it is cut');
+    assert.deepEqual(two.heard, [0, 0], 'no hello may arrive during the partition');
     if (mendAll) hub.heal();
     else hub.mend(1, 2);
     hub.heal();
     time.runTo(20);
-    assert.deepEqual(two.heard, [0, 0, 3], 'what it would say now');
+    assert.deepEqual(two.heard, [0, 0, 3], 'the hello must carry the current term');
     assert.deepEqual(one.heard, [0, 0]);
   });
 }

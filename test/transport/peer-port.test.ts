@@ -1,4 +1,4 @@
-// Where peers call, when that is not there yet.
+// Tests the peer listener while its address is not yet available.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Clock } from '../../ts/base/clock.js';
@@ -6,7 +6,7 @@ import { SILENT } from '../../ts/base/logger.js';
 import { PeerPort } from '../../ts/transport/peer-port.js';
 import type { LinkEvents } from '../../ts/transport/tcp-link.js';
 
-test('an address that is waited for holds no more the longer it takes', async () => {
+test('retrying to bind an unavailable address does not leak event listeners', async () => {
   const warnings: string[] = [];
   const onWarning = ({ name }: Error): void => void warnings.push(name);
   process.on('warning', onWarning);
@@ -18,7 +18,7 @@ test('an address that is waited for holds no more the longer it takes', async ()
       return { cancel: () => undefined };
     };
     const clock: Clock = { now: () => 0, after, endOfTurn: setImmediate };
-    // An address for documentation: no machine has it.
+    // An address that is reserved for documentation (RFC 5737), and so is never local.
     const options = { listen: '203.0.113.1:4000', clock, logger: SILENT, keepAlive: false, events: {} as LinkEvents };
     void new PeerPort({ ...options, onListening: () => undefined }).open();
   });

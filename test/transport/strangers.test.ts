@@ -1,4 +1,5 @@
-// Who calls may be anybody, or a second process of a peer.
+// Tests incoming connections that cannot be trusted: unauthenticated clients, and a second process with the id of a
+// peer.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -10,7 +11,7 @@ import { CLUSTER, closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire
 
 const helloOf = (host: NotingHost, to = 1): Buffer => wire(encodePeerHello(host.hello(to)));
 
-/** Everything that comes, until the other side ends it. */
+/** Returns all bytes that `socket` receives until it closes. */
 async function all(socket: Socket): Promise<Buffer> {
   const chunks: Buffer[] = [];
   socket.on('data', (chunk) => chunks.push(chunk));
@@ -18,7 +19,7 @@ async function all(socket: Socket): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-test('silent connections, however many, do not keep a replica out', async () => {
+test('a peer can connect while 200 idle connections are open', async () => {
   const [a, b] = [place(1), place(2)];
   await a.network.start(a.host);
   const silent = await Promise.all(Array.from({ length: 200 }, () => dial(a.network)));
@@ -30,7 +31,7 @@ test('silent connections, however many, do not keep a replica out', async () => 
   await closeAll(a, b);
 });
 
-test('a stranger is told no cluster id and no uid, and its connection is gone although it never closes it', async () => {
+test('a rejected connection receives no cluster id or uid, and is closed by the listener', async () => {
   const a = place(1);
   a.host.members.set(2, uidOf(2));
   await a.network.start(a.host);
@@ -48,13 +49,13 @@ test('a stranger is told no cluster id and no uid, and its connection is gone al
     for (const secret of [CLUSTER, uidOf(1), uidOf(2), 'client-1']) assert.ok(!told.includes(secret), told);
     for (const uid of [uidOf(1), uidOf(2)]) {
       const bytes = Buffer.from(uid, 'hex').reverse().toString('latin1');
-      assert.ok(!told.includes(bytes), 'a uid as it is on the wire');
+      assert.ok(!told.includes(bytes), 'the response must not contain a uid in binary form');
     }
   }
-  await closeAll(a); // waits for every accepted socket
+  await closeAll(a); // This waits for every accepted socket to close.
 });
 
-test('what a stranger says in the name of a connected peer is no trouble of that peer', async () => {
+test('a rejected hello with the id of a connected peer causes no error for that peer', async () => {
   const [a, b] = [place(1), place(2)];
   a.host.members.set(2, uidOf(2));
   await meet(a, b);
@@ -64,14 +65,14 @@ test('what a stranger says in the name of a connected peer is no trouble of that
   socket.write(helloOf(new NotingHost(2, { uid: uidOf(9) })));
   await all(socket);
   assert.deepEqual(
-    a.host.notes.slice(before).filter((n) => n.what === 'trouble'),
+    a.host.notes.slice(before).filter((n) => n.what === 'peerError'),
     [],
   );
   assert.ok(a.network.connected(2));
   await closeAll(a, b);
 });
 
-test('two processes of one replica: the second is refused, both are named; when the first ends it is let in', async () => {
+test('a second process with the same node id is rejected, naming both, until the first one exits', async () => {
   const [a, b] = [place(1), place(2)];
   const twin = place(2, new NotingHost(2, { boot: 'e'.repeat(16), clientAddress: 'client-of-the-copy' }));
   await meet(a, b);
@@ -83,14 +84,14 @@ test('two processes of one replica: the second is refused, both are named; when 
     assert.match(told.why, /client-2.*client-of-the-copy/);
   }
   assert.ok(a.network.connected(2) && !twin.network.connected(1));
-  assert.ok(!a.host.notes.some((n) => n.what === 'connected' && n.value === false), 'the first one was left alone');
+  assert.ok(!a.host.notes.some((n) => n.what === 'connected' && n.value === false), 'the connection to the first process must stay up');
   await b.network.close();
   a.network.setAddress(2, `127.0.0.1:${twin.network.port}`);
   await twin.host.connected(1);
   await closeAll(a, twin);
 });
 
-test('a replica that starts again takes its place at once, and what was on its way before is known to be lost', async () => {
+test('a restarted peer reconnects immediately, and a disconnect is reported first', async () => {
   const [a, b] = [place(1), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -109,10 +110,10 @@ test('a replica that starts again takes its place at once, and what was on its w
   await closeAll(a, again);
 });
 
-test('who is called by a peer calls back at once, however long it meant to wait', async () => {
+test('a node that is dialled by a peer dials back immediately, despite its backoff', async () => {
   const a = place(1);
   await a.network.start(a.host);
-  // Nobody is there: the pauses between its attempts grow to seconds.
+  // No peer is listening, so the backoff grows to seconds.
   const attempts = (): number => a.logger.retries.filter((ms) => ms > 1_000).length;
   while (attempts() === 0) await new Promise((done) => setTimeout(done, 20));
   const b = place(2);
@@ -121,11 +122,11 @@ test('who is called by a peer calls back at once, however long it meant to wait'
   const retries = a.logger.retries.length;
   b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
   await a.host.connected(2);
-  assert.equal(a.logger.retries.length, retries, 'it did not wait for its own next attempt');
+  assert.equal(a.logger.retries.length, retries, 'the node must not wait for its next scheduled attempt');
   await closeAll(a, b);
 });
 
-test('a frame whose rest does not come is given up, though bytes do', async () => {
+test('a connection that delivers a frame too slowly is closed, even though bytes keep arriving', async () => {
   const a = place(1);
   let connections = 0;
   const { server, address } = await impostor((socket) => {
@@ -145,7 +146,7 @@ test('a frame whose rest does not come is given up, though bytes do', async () =
   server.close();
 });
 
-test('nobody who has not said who it is can have much held for it', async () => {
+test('before the hello, a frame that exceeds the hello size limit is rejected', async () => {
   const a = place(1);
   const { server, address } = await impostor((socket) => {
     const large = Buffer.alloc(PEER_HELLO_BYTES_MAX + 1);
@@ -158,14 +159,14 @@ test('nobody who has not said who it is can have much held for it', async () => 
   server.close();
 });
 
-test('a name that does not resolve yet is waited for, for a peer and for the own address, and that is said', async () => {
+test('an unresolvable listen address or peer address is reported without failing the start', async () => {
   const a = place(1, undefined, undefined, 'nowhere.invalid:2470');
   a.network.setAddress(2, 'nobody.invalid:2470');
   await a.network.start(a.host);
   const listening = await a.host.until((n) => n.what === 'listening');
   assert.match(String(listening.value), /nowhere\.invalid:2470/);
   const trouble = await a.host.until(
-    (n) => n.what === 'trouble' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).why),
+    (n) => n.what === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).why),
   );
   assert.match((trouble.value as Trouble).why, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);

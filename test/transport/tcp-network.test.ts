@@ -1,3 +1,5 @@
+// Tests the TCP network between peers over real sockets: delivery, handshake rejections, invalid input and
+// reconnection.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -10,7 +12,7 @@ import { closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire } from '
 const forward = (request: number, tail: string): Uint8Array =>
   encodeForward(PEER_FRAME.forward, { request, deadlineMs: 1 }, Buffer.from(tail));
 
-test('two replicas connect, exchange hellos and frames in both directions, in order', async () => {
+test('two nodes connect, exchange hellos, and deliver frames in order in both directions', async () => {
   const [a, b] = [place(1), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -30,7 +32,7 @@ test('two replicas connect, exchange hellos and frames in both directions, in or
   await closeAll(a, b);
 });
 
-test('it is told when a tail has left, and when it never will', async () => {
+test('the send callback runs once, when the frame has been written or when it is dropped', async () => {
   const [a, b] = [place(1), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -54,7 +56,7 @@ test('it is told when a tail has left, and when it never will', async () => {
   await closeAll(a, b);
 });
 
-test('frames of every size up to the limit arrive whole', async () => {
+test('frames of every size up to the limit arrive intact', async () => {
   const [a, b] = [place(1, undefined, 1 << 26), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -75,17 +77,17 @@ test('frames of every size up to the limit arrive whole', async () => {
 });
 
 const refusals: readonly [name: string, host: NotingHost, code: string][] = [
-  ['other founders', new NotingHost(2, { founders: 'd'.repeat(32), cluster: '' }), 'ERAFT_WRONG_CLUSTER'],
-  ['another cluster', new NotingHost(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],
-  ['a version that does not understand our feature level', new NotingHost(2, { levelMax: 0 }), 'ERAFT_VERSION'],
-  ['another id than the address was given for', new NotingHost(3), 'ERAFT_CONFIG'],
-  ['our own id', new NotingHost(1, { uid: uidOf(9) }), 'ERAFT_CONFIG'],
-  ['ourselves', new NotingHost(1), 'ERAFT_CONFIG'],
-  ['a uid that is not the one known', new NotingHost(2, { uid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
-  ['another uid known in our place', new NotingHost(2, { knownUid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
+  ['a different bootstrap id', new NotingHost(2, { founders: 'd'.repeat(32), cluster: '' }), 'ERAFT_WRONG_CLUSTER'],
+  ['a different cluster id', new NotingHost(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],
+  ['a version that does not support the feature level', new NotingHost(2, { levelMax: 0 }), 'ERAFT_VERSION'],
+  ['a different node id than the one that was dialled', new NotingHost(3), 'ERAFT_CONFIG'],
+  ['the id of the local node', new NotingHost(1, { uid: uidOf(9) }), 'ERAFT_CONFIG'],
+  ['the id and uid of the local node', new NotingHost(1), 'ERAFT_CONFIG'],
+  ['a uid that differs from the recorded one', new NotingHost(2, { uid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
+  ['a different uid on record for the local node', new NotingHost(2, { knownUid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
 ];
 for (const [name, host, code] of refusals) {
-  test(`refused: ${name}; told once, on both sides when both can be told`, async () => {
+  test(`a hello with ${name} is rejected, and the error is not reported repeatedly`, async () => {
     const [a, b] = [place(1), place(2, host)];
     a.host.members.set(2, uidOf(2));
     await a.network.start(a.host);
@@ -94,9 +96,9 @@ for (const [name, host, code] of refusals) {
     b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
     await a.host.trouble(code);
     if (host.own.replica === 2) await b.host.trouble(code);
-    a.network.disconnect(2); // tries again: the same refusal is no news
-    const told = a.host.notes.filter((n) => n.what === 'trouble' && (n.value as Trouble | null)?.code === code).length;
-    assert.ok(told <= 2, `told ${told} times`);
+    a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
+    const told = a.host.notes.filter((n) => n.what === 'peerError' && (n.value as Trouble | null)?.code === code).length;
+    assert.ok(told <= 2, `the error was reported ${told} times`);
     assert.ok(!a.network.connected(2) && !b.network.connected(1));
     assert.ok(!a.host.notes.some((n) => n.what === 'hello' && n.id === 2));
     await closeAll(a, b);
@@ -113,18 +115,18 @@ function patched(frame: Uint8Array, at: number, value: number): Uint8Array {
 
 const rubbish: readonly [name: string, bytes: Uint8Array][] = [
   ['text', Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')],
-  ['a frame version of the future', patched(hello(), 13, 2)],
-  ['an unknown kind', patched(hello(), 12, 77)],
+  ['an unsupported frame version', patched(hello(), 13, 2)],
+  ['an unknown frame kind', patched(hello(), 12, 77)],
   ['a frame that fails its checksum', patched(hello(), 40, 0xaa)],
-  ['a head longer than the frame', patched(hello(), 7, 0x7f)],
+  ['a header longer than the frame', patched(hello(), 7, 0x7f)],
   ['a frame of 2 GiB', patched(hello(), 3, 0x7f)],
   ['a Raft frame before the hello', wire(encodeRaftFrame([]))],
-  ['a Raft frame on the connection that is not its to send on', wire(hello(), encodeRaftFrame([]))],
+  ['a Raft frame in the wrong direction', wire(hello(), encodeRaftFrame([]))],
   ['a second hello', wire(hello(), hello())],
-  ['a refusal by somebody who has not said who it is', wire(refusalOfUs())],
+  ['a rejection before the hello', wire(refusalOfUs())],
 ];
 for (const [name, bytes] of rubbish) {
-  test(`garbage from a dialler closes its connection and nothing else: ${name}`, async () => {
+  test(`invalid input on an incoming connection closes only that connection: ${name}`, async () => {
     const [a, b] = [place(1), place(2)];
     await meet(a, b);
     await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -132,7 +134,7 @@ for (const [name, bytes] of rubbish) {
     socket.resume();
     socket.write(bytes);
     await once(socket, 'close');
-    assert.ok(!a.host.notes.some((n) => n.what === 'trouble' && (n.value as Trouble | null)?.by === 'them'));
+    assert.ok(!a.host.notes.some((n) => n.what === 'peerError' && (n.value as Trouble | null)?.by === 'them'));
     await closeAll(a, b);
   });
 }
@@ -141,7 +143,7 @@ function refusalOfUs(): Uint8Array {
   return encodePeerRefusal({ code: 'ERAFT_REPLICA_UNKNOWN', about: 1, why: 'forged' });
 }
 
-test('garbage from the side that sends is counted, logged once, and the connection is made again', async () => {
+test('invalid frames from a dialled peer are counted and logged once, and the node reconnects', async () => {
   const a = place(1);
   const answer = (socket: Socket, kind: 'garbage' | 'truncated'): void => {
     socket.on('data', () => {
@@ -162,7 +164,7 @@ test('garbage from the side that sends is counted, logged once, and the connecti
   server.close();
 });
 
-test('a frame that is missing, or comes twice, ends the connection', async () => {
+test('a missing or duplicated frame closes the connection', async () => {
   const [one, two] = [encodeRaftFrame([]), encodeRaftFrame([])];
   const all = wire(hello(), one, two);
   const [atOne, atTwo] = [all.length - one.length - two.length, all.length - two.length];
@@ -179,12 +181,12 @@ test('a frame that is missing, or comes twice, ends the connection', async () =>
   }
 });
 
-test('a peer that takes nothing: its queue stays within its bound, what is more is dropped', async () => {
+test('if a peer stops reading, its queue stays within the limit and further frames are dropped', async () => {
   const bound = 1 << 20;
   const [a, b] = [place(1, undefined, bound), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
-  const stuck = await dial(a.network); // replica 2 once more, and it never reads
+  const stuck = await dial(a.network); // A second connection as node 2, which never reads.
   stuck.pause();
   stuck.write(wire(hello()));
   await a.host.until(
@@ -205,7 +207,7 @@ test('a peer that takes nothing: its queue stays within its bound, what is more 
   await closeAll(a, b);
 });
 
-test('sending to nobody is refused and grows nothing', async () => {
+test('frames for a disconnected or unknown peer are dropped instead of queued', async () => {
   const a = place(1);
   await a.network.start(a.host);
   for (let i = 0; i < 1_000; i++) assert.equal(a.network.send(2, forward(i, ''), []), false);
@@ -214,7 +216,7 @@ test('sending to nobody is refused and grows nothing', async () => {
   await closeAll(a);
 });
 
-test('a peer that went away and came back is connected again', async () => {
+test('a peer that stops and restarts is reconnected', async () => {
   const [a, b] = [place(1), place(2)];
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
@@ -229,7 +231,7 @@ test('a peer that went away and came back is connected again', async () => {
   await closeAll(a, again);
 });
 
-test('a connection that falls silent is given up and made anew', async () => {
+test('a connection without traffic is closed and reopened', async () => {
   const a = place(1);
   let connections = 0;
   const { server, address } = await impostor((socket) => {
@@ -243,7 +245,7 @@ test('a connection that falls silent is given up and made anew', async () => {
   server.close();
 });
 
-test('a port in use is said', async () => {
+test('starting on a port that is in use fails with ERAFT_PORT_IN_USE', async () => {
   const a = place(1);
   await a.network.start(a.host);
   const { TcpNetwork } = await import('../../ts/transport/tcp-network.js');

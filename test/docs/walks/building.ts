@@ -1,4 +1,4 @@
-// The pages for those who write programs.
+// Doc tests of the pages for application developers.
 import assert from 'node:assert/strict';
 import { CONNECTED, OPENED, PEERS, READY, startOnEach, stopAll, voters, type Walks } from './walk.js';
 

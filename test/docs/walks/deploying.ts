@@ -1,4 +1,4 @@
-// The pages about the folder deploy/.
+// Doc tests of the pages about the deploy/ directory.
 import { tryDocker } from './docker.js';
 import { tryKubernetes } from './kubernetes.js';
 import { tryPrometheus } from './prometheus.js';

@@ -1,4 +1,5 @@
-// deploy/docker: a host of the lab stands for each container, with its variables, secrets, command and health check.
+// Tests deploy/docker. A sandbox machine emulates each container, with its environment, secrets, command and health
+// check.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -42,7 +43,7 @@ export async function tryDocker(lab: Lab, take: Take): Promise<void> {
   assert.ok(hosts[0]);
   const { machine } = hosts[0];
   await machine.run(take('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
-  // As from the host: 127.0.0.1 leads to a node, and the names of the others to nothing.
+  // Emulate a client on the Docker host: 127.0.0.1 reaches one node, and the other nodes' names do not resolve.
   await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${AS_ROOT}'`);
   await stopAll(nodes);
 }

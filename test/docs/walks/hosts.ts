@@ -1,14 +1,15 @@
-// What all examples of deploy/ have in common: three hosts that run their command lines, and what such a cluster has to do.
+// The checks that all examples in deploy/ share: three machines run the example's command lines, and the cluster must
+// work.
 import assert from 'node:assert/strict';
 import { ROOT } from '../../support/sources.js';
 import type { Lab, Machine, Running } from '../lab.js';
 
 export interface Host {
   readonly machine: Machine;
-  /** As clients dial it. */
+  /** The host name that clients connect to. */
   readonly name: string;
   readonly command: string;
-  /** Commands that succeed while it is well. */
+  /** Commands that succeed while the node is healthy. */
   readonly probes: readonly string[];
 }
 
@@ -18,7 +19,11 @@ export function quoted(words: readonly string[]): string {
   return words.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
 }
 
-/** The machine 10.0.0.`number` with an empty /run, in a folder with deploy/. @param hosts - lines for /etc/hosts */
+/**
+ * Starts the machine 10.0.0.`number` with an empty /run, in a working directory that contains deploy/.
+ *
+ * @param hostsEntries - Lines for /etc/hosts.
+ */
 export async function machineIn(
   lab: Lab,
   folder: string,
@@ -43,7 +48,10 @@ export async function probe({ machine, probes }: Host): Promise<void> {
   for (const command of probes) await machine.until(command);
 }
 
-/** Starts a cluster, tries its doors, and restarts its first node. It has the key `greeting` then. */
+/**
+ * Starts the cluster, checks that it requires TLS and a token, and restarts its first node. Leaves the key `greeting`
+ * in the store.
+ */
 export async function tryCluster(operator: Machine, hosts: readonly Host[]): Promise<Running[]> {
   const [first] = hosts;
   assert.ok(first && hosts.length === 3);

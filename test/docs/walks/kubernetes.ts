@@ -1,4 +1,4 @@
-// deploy/kubernetes: a host of the lab stands for each pod, with its variables, mounts, arguments and probes.
+// Tests deploy/kubernetes. A sandbox machine emulates each pod, with its environment, mounts, arguments and probes.
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -28,7 +28,7 @@ async function podOn(machine: Machine, pod: string, address: string): Promise<Ho
   for (const { name, value, valueFrom } of CONTAINER.env)
     await machine.run(`export ${name}=${value ?? fields[valueFrom.fieldRef.fieldPath]}`);
   const command = quoted([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
-  // A kubelet dials the address of the pod, and checks no certificate.
+  // The kubelet connects to the pod's IP address and does not verify the certificate.
   const probes = [CONTAINER.livenessProbe, CONTAINER.readinessProbe].map(
     ({ httpGet: { scheme, port, path } }) =>
       `curl -k ${scheme}://${address}:${named(CONTAINER.ports, port).containerPort}${path}`,
@@ -65,7 +65,8 @@ export async function tryKubernetes(lab: Lab, take: Take): Promise<void> {
   await probe(third);
   await first.machine.run(inPod('node replace'));
 
-  // The new node votes. Alone, it is not ready, and no reason for a restart.
+  // The replacement node is a voter. Without a quorum it fails its readiness probe, but still passes its liveness
+  // probe.
   await nodes[0]?.stop();
   await third.machine.until(`eraft get greeting --token-file ${mountOf('secrets')}/root.token`, /^hello/);
   await nodes[1]?.stop('KILL');

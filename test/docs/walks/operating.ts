@@ -1,4 +1,4 @@
-// The pages for those who keep a cluster running.
+// Doc tests of the pages about operating a cluster.
 import type { Lab, Machine } from '../lab.js';
 import { on, PEERS, READY, startOnEach, stopAll, type Take, voters, type Walks } from './walk.js';
 
@@ -22,7 +22,7 @@ async function shards(one: Machine, take: Take): Promise<void> {
   await one.run(take('shard split'));
   await one.run(take('shard list'), /user\/m/);
   await one.run(take('eraft status'), /shards/);
-  // Numbers may have gaps, as the page says: a request that is sent again draws another one.
+  // Look up the shard id, because ids may have gaps: a retried split request allocates another one.
   const second = `$(eraft shard list --json | jq '.shards[1].id')`;
   for (const what of ['shard move', 'shard lead', 'shard release'])
     await one.run(take(what).replace(`${what} 3`, () => `${what} ${second}`));
@@ -33,7 +33,7 @@ async function shards(one: Machine, take: Take): Promise<void> {
   await one.until(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
 }
 
-/** One cluster lives through the whole page, and keeps its first key. */
+/** Runs the whole page on one cluster, and checks that the key written first survives every step. */
 async function operations(lab: Lab, take: Take): Promise<void> {
   const machines = await lab.three();
   const [one, two, three] = machines;
@@ -106,7 +106,7 @@ export const OPERATING: Walks = {
     await one.start('eraft cluster');
     await one.run(take('eraft backup'));
     await one.run(take('node lead'), /^2 \*/m);
-    await one.run(take('node remove'), /^eraft: .*\b2\b/m); // warns of the even number of voters
+    await one.run(take('node remove'), /^eraft: .*\b2\b/m); // warns about the even number of voters
   },
 
   async 'docs/configuration.md'(lab, take) {

@@ -1,4 +1,5 @@
-// A real Prometheus reads a real cluster, with the files of deploy/: every query has data, and alerts follow what happens.
+// Runs a real Prometheus against a real cluster with the files in deploy/. Every query must return data, and faults
+// must trigger the right alerts.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -30,7 +31,10 @@ function hasData(machine: Machine, expr: string): Promise<void> {
   );
 }
 
-/** Waits until these alerts, and no others, are pending or firing. Those about speed and space are up to the machine. */
+/**
+ * Waits until exactly these alerts are pending or firing. Ignores alerts about latency and disk space, which depend on
+ * the test machine.
+ */
 function alertsAre(machine: Machine, expected: readonly string[]): Promise<void> {
   return until(async () => {
     const active = await query(machine, 'count by (alertname) (ALERTS{alertname!~".*(Slow|Often|FillsUp)"})');
@@ -59,7 +63,7 @@ async function checkQueries(machine: Machine): Promise<void> {
     const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(text) ?? [];
     assert.ok((await query(machine, series))[0]?.metric[label], text);
   }
-  // A rule whose series does not exist is silent for ever.
+  // An alert rule that refers to a missing series would never fire.
   for (const { expr } of RULES)
     for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await hasData(machine, series);
 }

@@ -1,4 +1,4 @@
-// The pages for those who set up a cluster for real use.
+// Doc tests of the pages about setting up a production cluster.
 import assert from 'node:assert/strict';
 import { on, READY, startOnEach, voters, type Walks } from './walk.js';
 
@@ -52,7 +52,7 @@ export const SETTING_UP: Walks = {
     const one = await lab.machine();
     await one.start('eraft serve');
     await one.until(READY);
-    // Whether it warns depends on this machine's disk and limits.
+    // The command may fail: its warnings depend on this machine's disk and resource limits.
     assert.match((await one.attempt(take('eraft doctor'))).output, /disks.*clocks/s);
     const { code, output } = await one.attempt(take('--json'));
     assert.equal(code, JSON.parse(output).state === 'ok' ? 0 : 1);

@@ -1,4 +1,4 @@
-// deploy/systemd: the unit is judged by systemd-analyze, and its command line is run without systemd.
+// Tests deploy/systemd. `systemd-analyze` checks the unit, and the unit's command line is run without systemd.
 import { readText } from '../../support/sources.js';
 import type { Lab } from '../lab.js';
 import { type Host, machineIn, tryCluster } from './hosts.js';
@@ -19,7 +19,7 @@ export async function trySystemd(lab: Lab, take: Take): Promise<void> {
   const hosts: Host[] = [];
   for (const id of [1, 2, 3]) {
     const machine = await machineIn(lab, 'systemd', id);
-    // The namespace has one user and one group.
+    // The user namespace has only one user and one group, so name that group `eraft`.
     await machine.run(
       'echo eraft:x:0: > /etc/group.new && mv /etc/group{.new,} && mount -t tmpfs tmpfs /etc/systemd/system',
     );

@@ -1,17 +1,20 @@
-// A walk does what a page says, in a lab, and looks at what comes of it. What the page says in words, the walk spells out.
+// Shared helpers for doc tests. A doc test runs the snippets of one page in a sandbox and checks their output. It also
+// performs the steps that the page describes only in prose.
 import type { Lab, Machine, Running } from '../lab.js';
 
-/** The first command, program or file of the page that contains `part` and has not been taken yet. */
+/** Returns the page's first unused snippet that contains `fragment`, and marks it as used. */
 export type Take = (part: string) => string;
 export type Walks = Readonly<Record<string, (lab: Lab, take: Take) => Promise<void>>>;
 
 export const PEERS = '1=10.0.0.1:2470,2=10.0.0.2:2470,3=10.0.0.3:2470';
 export const READY = 'curl 127.0.0.1:2460/ready';
-/** What a piece of a program that opens no store goes on with. */
+/** Code to prepend to a snippet that uses `store` or `kv` without creating them. */
 export const OPENED = `const store = await (await import('eraft')).Store.open({ dir: './given' }), kv = store.as('utf8', 'utf8');`;
 export const CONNECTED = `const store = await (await import('eraft/client')).Client.connect('127.0.0.1:2460'), kv = store.as('utf8', 'utf8');`;
 
-/** "And so on for 2 and 3": a command for one machine, as it reads on another. */
+/**
+ * Rewrites the node id and addresses in a command for machine `number`. Pages show such commands for only one machine.
+ */
 export function on(number: number, command: string): string {
   return command
     .replaceAll(/(--id |node-)\d/g, `$1${number}`)
@@ -26,7 +29,7 @@ export async function stopAll(all: readonly Running[]): Promise<void> {
   for (const each of all) await each.stop('KILL');
 }
 
-/** What `eraft node list` prints when so many nodes vote and are connected. */
+/** Matches the output of `eraft node list` when `count` voters are connected. */
 export function voters(count: number): RegExp {
   return new RegExp(`(voter +yes.*){${count}}`, 's');
 }

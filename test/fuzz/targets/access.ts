@@ -1,4 +1,4 @@
-// Users, their rights, and what names them.
+// Fuzz targets for access control: users, permissions, tokens and node names in certificates.
 import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
 import { checkedToken } from '../../../ts/base/token.js';
@@ -27,7 +27,7 @@ export const ACCESS: Target = {
       { ...ABOUT, what: 'revoke', id: ID.slice(0, 12) },
     ),
     encode: jsonOf,
-    // A table that cannot be read back would lock everybody out.
+    // A user table that cannot be decoded again would lock out all users.
     check(request) {
       try {
         const table = 'change' in request ? changed(TABLE, request, 2) : TABLE;
@@ -41,7 +41,7 @@ export const ACCESS: Target = {
     samples: [jsonOf(TABLE)],
     decode: decodeUserTable,
     isRefusal: () => false,
-    // No time is ever behind NaN.
+    // A token with an expiry time of NaN would never expire.
     check: ({ users }) =>
       assert.ok(users.every(({ tokens }) => tokens.every(({ expiresAt }) => !Number.isNaN(expiresAt)))),
     anyNumbers: true,
@@ -50,7 +50,7 @@ export const ACCESS: Target = {
     samples: [jsonOf(RIGHTS)],
     decode: rightsOf,
     encode: jsonOf,
-    // No bytes are the prefix of all keys.
+    // An empty prefix matches all keys, so only an explicitly empty prefix may decode to zero bytes.
     check({ read = [], write = [] }) {
       for (const prefix of [...read, ...write])
         assert.equal(bytesOfPrefix(prefix).length === 0, ['""', '{"base64":""}'].includes(jsonOf(prefix)));

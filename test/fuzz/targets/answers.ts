@@ -1,4 +1,4 @@
-// What a node sends to a client, or to a node that joins.
+// Fuzz targets for the responses that a node sends to a client or to a joining node.
 import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -59,13 +59,13 @@ function messages(chunks: readonly Buffer[]): unknown[] {
   });
   const room = reader.room().length;
   for (const chunk of chunks) reader.push(chunk);
-  assert.ok(reader.room().length <= room, 'it makes room for a message beyond its limit');
+  assert.ok(reader.room().length <= room, 'the receive buffer grew for a message that exceeds the limit');
   return found;
 }
 
 export const ANSWERS: Target = {
   handshake: {
-    // Key and answer are the example of RFC 6455.
+    // The key and the accept value are the example from RFC 6455.
     samples: [
       'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: x, Upgrade\r\nContent-Length: 0\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
     ],

@@ -1,4 +1,4 @@
-// What a client sends to a node.
+// Fuzz targets for the requests that a client sends to a node.
 import assert from 'node:assert/strict';
 import { needsOfFrame } from '../../../ts/kv/access/frame-needs.js';
 import {

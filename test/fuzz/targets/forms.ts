@@ -1,4 +1,4 @@
-// What many targets are made of.
+// Sample values and decoder wrappers that several targets share.
 import { Builder } from 'flatbuffers';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { Members } from '../../../ts/proto/generated/client/members.js';
@@ -12,7 +12,10 @@ export const NONE = Buffer.alloc(0);
 export const textOf = (input: Buffer): string => input.toString('latin1');
 export const jsonOf = (value: unknown): string => textOf(Buffer.from(JSON.stringify(value)));
 
-/** For decoders whose encoder puts a header of so many bytes in front. Samples are made by that encoder. */
+/**
+ * Returns a wrapper for decoders whose encoder prepends a header of `headerBytes` bytes. The samples are the encoded
+ * `values` without that header.
+ */
 export function behind(headerBytes: number) {
   return <T>(decode: (body: Uint8Array) => T, frameOf: (value: T) => Uint8Array, ...values: NoInfer<T>[]): Decoder => {
     const encode = (value: T): Uint8Array => frameOf(value).subarray(headerBytes);
@@ -22,14 +25,17 @@ export function behind(headerBytes: number) {
 
 export const clientFrame = behind(FRAME_HEADER_BYTES);
 
-/** A table up to the first byte of its only string. */
+/** The bytes of a FlatBuffers table up to the start of its only string. */
 const TABLE = (() => {
   const b = new Builder(32);
   b.finish(Members.createMembers(b, b.createString('')));
   return b.asUint8Array().subarray(0, -4);
 })();
 
-/** The input is the JSON of a body: the table around it is always sound. */
+/**
+ * Wraps a decoder whose body is a FlatBuffers table with one JSON string. Only the JSON is fuzzed, and the table around
+ * it is always valid.
+ */
 export function inTable<T>(decode: (body: Uint8Array) => T, ...values: NoInfer<T>[]): Decoder<T> {
   return {
     samples: values.map(jsonOf),

@@ -1,4 +1,5 @@
-// The text of HTTP requests. The protocol itself is read by node:http or uWebSockets.js.
+// Fuzz targets for the paths, headers and bodies of HTTP requests. HTTP itself is parsed by node:http or
+// uWebSockets.js.
 import assert from 'node:assert/strict';
 import { jsonBytes } from '../../../ts/base/bytes.js';
 import { decodeCursor, encodeCursor, shardsIn } from '../../../ts/client/watches/cursor.js';
@@ -101,7 +102,7 @@ export const HTTP: Target = {
     encode: encodeCursor,
     check(trails, text) {
       assert.equal(shardsIn(textOf(text)), trails.length);
-      // Access is checked for the range, so a cursor must not lead out of it.
+      // Access is checked for the watched range, so a cursor must not contain keys outside it.
       const keys = trails.flatMap(({ first, end, unsent }) =>
         unsent.length > 0 ? [first, end, unsent] : [first, end],
       );

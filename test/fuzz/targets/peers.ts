@@ -1,4 +1,4 @@
-// What nodes, and processes that share a folder, send to each other; and what they read back from their logs.
+// Fuzz targets for peer frames, IPC messages of a shared directory, and the payloads of log entries.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
@@ -60,7 +60,7 @@ const WORDS: GroupWord[] = [
   { what: 'split', group: 2, id: 3, key: 'm' },
 ];
 
-/** Numbers and checksums of all frames, in place. */
+/** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */
 function repaired(bytes: Buffer): Buffer {
   for (let at = 0, number = 0; at + PEER_PREFIX_BYTES <= bytes.length; number++) {
     const end = at + PEER_PREFIX_BYTES + bytes.readUInt32LE(at);
@@ -101,7 +101,7 @@ async function pieces(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
   }
   const [found, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
   for await (const piece of piecesOf(coming(), bytes)) found.push(piece);
-  assert.equal(4 * found.length + Buffer.concat(found).length, bytes, 'bytes are lost');
+  assert.equal(4 * found.length + Buffer.concat(found).length, bytes, 'the decoded parts must account for all input bytes');
   return found;
 }
 

@@ -1,4 +1,4 @@
-// The Redis protocol. What its commands mean is fuzzed in Rust.
+// Fuzz targets for the Redis protocol. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
 import { demandPattern, matches, prefixOf } from '../../../ts/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
@@ -6,7 +6,7 @@ import { RequestReader } from '../../../ts/redis/request-reader.js';
 import { decoder, stream, type Target } from '../decoder.js';
 import { textOf } from './forms.js';
 
-/** What it quotes of the input does not become a second reply. */
+/** A rejection must be a single-line error reply, so that quoted input cannot inject a second reply. */
 const isRefusal = (error: unknown): boolean =>
   error instanceof RedisError && /^-ERR [^\r\n]*\r\n$/.test(errorReply(error) ?? '');
 
@@ -18,7 +18,7 @@ function requests(chunks: readonly Buffer[]): string[][] | undefined {
     reader.take(chunk);
     bytes += chunk.length;
     for (let words = reader.next(); words !== undefined; words = reader.next()) found.push(words);
-    assert.ok(reader.heldBytes <= 2 * bytes, 'it makes room for what has not come');
+    assert.ok(reader.heldBytes <= 2 * bytes, 'the reader allocated memory for bytes that have not arrived');
   }
   return found.length === 0 ? undefined : found.map((words) => words.map(textOf));
 }
@@ -29,7 +29,7 @@ export const RESP: Target = {
   'resp-arrays': decoder({
     samples: [encode([['SET', '', 'a\r\nb']]), `*-1\r\n${encode([['PING'], ['GET', 'key']])}`],
     ...stream(requests),
-    // Else most walks would end as inline commands.
+    // Accepts only arrays. Otherwise most mutation sequences would end up as inline commands.
     decode: (input) => (input.indexOf('*') === 0 ? requests([input]) : undefined),
     encode,
     isRefusal,
@@ -47,7 +47,7 @@ export const RESP: Target = {
       const [pattern = '', text = ''] = textOf(input).split(' ');
       return matches(demandPattern(pattern), text) ? { pattern, text } : undefined;
     },
-    // Only the keys with that prefix are looked at, and access is checked for them.
+    // Only keys with this prefix are scanned and access-checked, so every match must have it.
     check: ({ pattern, text }) => assert.ok(text.startsWith(prefixOf(pattern))),
     isRefusal,
   }),

@@ -1,4 +1,4 @@
-// What operators write: addresses and the values of options.
+// Fuzz targets for operator input: addresses and option values.
 import assert from 'node:assert/strict';
 import { bytes, integer, type Kind, labels, peers } from '../../../ts/cli/config/kinds.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/network/endpoints.js';
@@ -6,7 +6,10 @@ import { parseHostPort } from '../../../ts/transport/address.js';
 import { type Decoder, decoder, type Target, withCode } from '../decoder.js';
 import { textOf } from './forms.js';
 
-/** What --print-config shows can be given again. */
+/**
+ * Returns a decoder for one kind of option. Its round trip checks that the output of --print-config can be parsed
+ * again.
+ */
 function option(kind: Kind, ...samples: string[]): Decoder {
   return decoder({
     samples,

@@ -1,4 +1,5 @@
-# Added to the test runner of Redis by main.ts, behind the lists ::absent and ::differences.
+# Skips tests that use an unsupported command or that are known differences. main.ts appends this file to Redis's test
+# runner, after it defines ::absent and ::differences.
 rename test run_test
 
 proc test {name code args} {

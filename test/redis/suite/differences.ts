@@ -1,12 +1,12 @@
-/** Tests of Redis that eraft does not pass, by reason: parts of their names. */
+/** The tests of the Redis suite that eraft does not pass. Maps each reason to substrings of the test names. */
 export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
-  'a value has at most 1 MiB': ['Very big payload in GET/SET'],
-  'no such command': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
-  'a plain write does not look whether its key is new': ['Keyspace notifications: new key test'],
-  'no cmsgpack, no loadstring, no settings of cjson': ['cmsgpack', 'Binary code loading failed', 'JSON smoke test'],
+  'values are limited to 1 MiB': ['Very big payload in GET/SET'],
+  'the command is not supported': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
+  'an unconditional write does not check whether its key is new': ['Keyspace notifications: new key test'],
+  'cmsgpack, loadstring and cjson settings are not supported': ['cmsgpack', 'Binary code loading failed', 'JSON smoke test'],
   'INFO does not count scripts': ['SCRIPTING FLUSH ASYNC'],
-  'all replicas must draw the same numbers': ['random numbers are random now'],
-  'a script may change its libraries, as the next one has new ones': [
+  'all replicas must generate the same random numbers': ['random numbers are random now'],
+  'a script may modify its libraries, because each script gets fresh copies': [
     'Try trick global protection',
     'Try trick readonly table',
   ],

@@ -1,7 +1,10 @@
-// npm run test:redis-suite [-- --source FOLDER] [--verbose]: the tests of Redis itself, against eraft. Needs tclsh.
+// Runs Redis's own test suite against eraft. Requires tclsh.
 //
-// The sources are those of Debian 12, fetched into the user's cache folder, or a folder with Redis 7.0. A test is left out when it uses
-// a command that eraft does not have, or when differences.ts names it. All others must pass.
+// Usage: npm run test:redis-suite [-- --source DIRECTORY] [--verbose]
+//
+// By default, the Redis sources of Debian 12 are downloaded into the user's cache directory. `--source` names a
+// directory with the Redis 7.0 sources instead. A test is skipped if it uses a command that eraft does not support, or
+// if differences.ts lists it. All other tests must pass.
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -18,15 +21,15 @@ const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi'
 const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg';
 const NOT_TAGGED = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
 
-/** Where this machine gets Debian 12 from. */
+/** Returns the URL of the Debian 12 mirror that apt is configured to use. */
 function mirror(): string {
   const args = ['indextargets', '--no-release-info', '--format', '$(REPO_URI) $(RELEASE) $(COMPONENT)'];
   const [, found] = /^(\S+) bookworm main$/m.exec(execFileSync('apt-get', args, { encoding: 'utf8' })) ?? [];
-  if (found === undefined) throw new Error('apt knows no source of Debian 12: give --source, a folder with Redis 7.0');
+  if (found === undefined) throw new Error('apt has no Debian 12 mirror configured. Pass --source with a directory of Redis 7.0 sources');
   return found;
 }
 
-/** With a list of packages of its own: nothing changes on the machine. */
+/** Downloads the Redis sources. Uses a private package index, so the system's apt state is not changed. */
 function fetchSources(place: Workplace): Promise<string> {
   return madeOnce('redis-sources', 'bookworm', async (folder) => {
     const cwd = join(place.folder, 'apt');
@@ -43,7 +46,7 @@ function fetchSources(place: Workplace): Promise<string> {
   });
 }
 
-/** A copy of the tests, whose runner chooses among them. No test is changed. */
+/** Copies the Redis tests to `directory` and adds the test filter to their runner. The test bodies are not changed. */
 function prepare(source: string, folder: string): void {
   cpSync(join(source, 'tests'), join(folder, 'tests'), { recursive: true });
   const edit = (file: string, from: string, to: string): void => {
@@ -51,7 +54,7 @@ function prepare(source: string, folder: string): void {
     writeFileSync(path, readFileSync(path, 'latin1').replace(from, to), 'latin1');
   };
   edit('support/server.tcl', 'r function flush', '');
-  edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // not once more with FUNCTION
+  edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // Skip the second pass, which uses FUNCTION.
   const ours = new Set([...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]));
   const theirs = readdirSync(join(source, 'src/commands')).map((file) => file.replace('.json', '').replace('-', ' '));
   const differences = Object.values(DIFFERENCES)
@@ -82,7 +85,7 @@ try {
     if (hasFailed || values.verbose) process.stdout.write(runner.stdout + runner.stderr);
     if (hasFailed || ok === 0) process.exitCode = 1;
     process.stdout.write(
-      `${unit}: ${ok} passed, ${err} failed, ${skip} known differences, ${ignore} need what is not there\n`,
+      `${unit}: ${ok} passed, ${err} failed, ${skip} known differences, ${ignore} need unsupported features\n`,
     );
   }
 } finally {

@@ -1,4 +1,5 @@
-// Two shards on nodes of their own, so that each step of a loan is a message that a test can hold up.
+// Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
+// can delay.
 import { WRITE_FRAME_HEADERS_AT } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
@@ -14,7 +15,7 @@ export async function apart(seed: number): Promise<ShardedStore> {
   const store = await ShardedStore.open({ seed, nodes: 6, splits: '5' });
   for (const { key, nodes } of [OWNER, HOME]) await place(store, key, nodes);
   for (const key of '137') await store.wait(store.text.put(key, '0'));
-  await store.wait(store.text.transact([{ delete: '0' }, { delete: '9' }])); // opens its session
+  await store.wait(store.text.transact([{ delete: '0' }, { delete: '9' }])); // Opens the client's session.
   await noLoans(store);
   return store;
 }
@@ -28,7 +29,10 @@ export const step =
 
 export const ANSWER_OF_OWNER: Message = (from, frame) => frame[0] === FRAME.written && OWNER.nodes.includes(from);
 
-/** The next `times` such messages between nodes arrive after each of `delays`. Returns how many have been sent. */
+/**
+ * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of
+ * `delays`, after that many milliseconds. Returns a function that counts the matching frames sent so far.
+ */
 export function holdUp({ sim }: ShardedStore, messages: readonly Message[], delays: number[], times = 1): () => number {
   let count = 0;
   sim.hub.weather = (from, _to, frame) => {
@@ -48,7 +52,7 @@ export async function place(store: ShardedStore, key: string, nodes: number[]): 
   await store.settled();
 }
 
-/** Waits until no node that runs remembers any. */
+/** Waits until no running node has any transaction locks or records. */
 export async function noLoans(store: ShardedStore): Promise<void> {
   const { shards } = await store.query();
   await store.pass(200);
@@ -56,5 +60,5 @@ export async function noLoans(store: ShardedStore): Promise<void> {
     store.sim.replicas.flatMap((replica) =>
       replica.running ? shards.flatMap(({ id: group }) => replica.storage?.machine.loans(group) ?? []) : [],
     );
-  await store.until(() => loans().length === 0, 'the end of all loans', 10_000);
+  await store.until(() => loans().length === 0, 'all transactions to be resolved', 10_000);
 }

@@ -1,4 +1,4 @@
-// Shards split by themselves, by size and by load; and stay whole where a split would not help.
+// Automatic splits by size and by load, and the cases in which a split would not help and is not made.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -30,7 +30,7 @@ async function fill(store: ShardedStore, prefix: string, mib: number, ttlMs?: nu
     await store.wait(store.client.put(`${prefix}${numbered(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
 }
 
-/** The shards, when there was time for all splits. */
+/** Waits until no more splits happen, and returns the shards. */
 async function shardsOf(store: ShardedStore): Promise<readonly ShardInfo[]> {
   for (;;) {
     const before = await store.query();
@@ -44,7 +44,7 @@ async function remarksOf(store: ShardedStore): Promise<string> {
   return unsplitLines(await store.wait(store.client.status())).join('\n');
 }
 
-/** 1,000 operations a second. */
+/** Runs `call` 1,000 times per second for `ms` milliseconds. */
 async function load(store: ShardedStore, ms: number, call: (i: number) => Promise<unknown>): Promise<void> {
   const calls: Promise<unknown>[] = [];
   while (calls.length < ms) {
@@ -54,7 +54,7 @@ async function load(store: ShardedStore, ms: number, call: (i: number) => Promis
   await store.wait(Promise.all(calls));
 }
 
-test('a store that grows splits between its prefixes, keeps its five copies, and remembers why', async () => {
+test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
   await using store = await open(4701, 5);
   await store.wait(store.cluster.setSplitLimits({ size: MiB }));
   await fill(store, 'apples/', 0.6);
@@ -83,7 +83,7 @@ test('a store that grows splits between its prefixes, keeps its five copies, and
   assert.deepEqual(splitLimits, { size: MiB, load: 50_000 });
 });
 
-test('a store far over the limit falls into fair pieces while nodes fail, and no boundary tells a key', async () => {
+test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
   await using store = await open(4702, 3);
   await store.wait(store.cluster.setSplitLimits({ size: MiB }));
   await store.wait(store.cluster.setSplitLimits({ size: null }));
@@ -95,7 +95,7 @@ test('a store far over the limit falls into fair pieces while nodes fail, and no
     await store.crash(id);
     await store.start(id);
   }
-  await store.pass(6_000); // a request that was lost with a node has timed out
+  await store.pass(6_000); // Long enough for a request that was lost in a crash to time out.
   const firsts = (await shardsOf(store)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
   const mibs = firsts.map((first, i) => (((firsts[i + 1] ?? 512) - first) * VALUE.length) / MiB);
   assert.ok(
@@ -104,7 +104,7 @@ test('a store far over the limit falls into fair pieces while nodes fail, and no
   );
 });
 
-test('what is replaced, deleted or expired splits nothing, though it is still on disk', async () => {
+test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
   await using store = await open(4703, 1);
   await fill(store, 'deleted/', 1);
   await fill(store, 'expired/', 1, 5_000);
@@ -116,7 +116,7 @@ test('what is replaced, deleted or expired splits nothing, though it is still on
   assert.equal(await remarksOf(store), '');
 });
 
-test('a shard that was placed by hand stays whole until it is released, and one large value for good', async () => {
+test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
   await using store = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
   await store.wait(store.cluster.split('m'));
   await store.wait(store.cluster.move(2, [1]));
@@ -130,7 +130,7 @@ test('a shard that was placed by hand stays whole until it is released, and one 
   assertGolden('one large value', await remarksOf(store));
 });
 
-test('a middle that was found before another split is not used', async () => {
+test('a split command for an outdated key range is ignored', async () => {
   await using store = await open(4705, 1);
   await store.wait(store.cluster.split('m'));
   const order = { what: 'split', group: 2, id: 99, key: 'l' } as const;
@@ -140,14 +140,14 @@ test('a middle that was found before another split is not used', async () => {
   assert.equal((await shardsOf(store)).length, 3);
 });
 
-test('the store beneath a state machine never splits', async () => {
+test('the store of a replicated state machine never splits', async () => {
   await using store = await open(4706, 1, { kind: 'engine' });
   await store.wait(store.cluster.setSplitLimits({ size: MiB }));
   await fill(store, '', 1.5);
   assert.equal((await shardsOf(store)).length, 1);
 });
 
-test('load splits in its middle, once there is a node to spread it to', async () => {
+test('a hot shard splits at the median of its load, once a node is available to take half of it', async () => {
   await using store = await open(4707, 3);
   await store.wait(store.cluster.setSplitLimits({ load: 750 }));
   await fill(store, 'cold/', 0.5);
@@ -163,7 +163,7 @@ test('load splits in its middle, once there is a node to spread it to', async ()
   assert.notEqual(shards[0]?.leader, shards[1]?.leader);
 });
 
-test('load that no boundary would part splits nothing, and the status says why for as long as it lasts', async () => {
+test('load that a split would not spread causes no split, and the status gives the reason while the load lasts', async () => {
   await using store = await open(4708, 3);
   await store.join();
   await store.wait(store.cluster.setSplitLimits({ load: 500 }));
@@ -185,7 +185,7 @@ test('load that no boundary would part splits nothing, and the status says why f
   }
 });
 
-test('load makes no more than four shards for each node, be it on keys that are not there', async () => {
+test('load, even on missing keys, causes at most four splits per node', async () => {
   await using store = await open(4709, 2);
   await store.wait(store.cluster.split('m'));
   await store.wait(store.cluster.setReplicas(1));
@@ -194,12 +194,12 @@ test('load makes no more than four shards for each node, be it on keys that are 
   await load(store, 10 * AFTER_MS, () => Promise.all([read(), read(), read()]));
   const remarks = await remarksOf(store);
   for (const remark of remarks.split('\n')) assert.ok(numbersIn(remark).slice(1).includes(8), remark);
-  // How many shards are over the limit at this moment varies.
+  // The number of shards that are over the limit varies, so duplicate lines are removed.
   assertGolden('too many splits by load', [...new Set(maskNumbers(remarks).split('\n'))].join('\n'));
   assert.equal((await shardsOf(store)).length, 2 + 8);
 });
 
-test('a store with one voter does not come to depend on its learner', async () => {
+test('a store with one voter and one learner does not split automatically', async () => {
   await using store = await open(4710, 1);
   await store.join();
   await fill(store, '', 1.2);
@@ -208,7 +208,7 @@ test('a store with one voter does not come to depend on its learner', async () =
   assertGolden('one voter and a learner', await remarksOf(store));
 });
 
-test('a node that is being replaced gives away the shards that a first split has made meanwhile', async () => {
+test('when the first split happens while a node is being replaced, the new shards also move off that node', async () => {
   await using store = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
   for (let i = 0; i < 500; i++) await store.wait(store.client.put(numbered(i), seededBytes(8 * KiB, i)));
   await store.wait(store.client.compact());
@@ -223,7 +223,7 @@ test('a node that is being replaced gives away the shards that a first split has
   assert.ok((await store.wait(client.getMany([numbered(0), numbered(499)]))).every(Boolean));
 });
 
-test('the load of transactions over several shards splits their home', async () => {
+test('load from cross-shard transactions splits the coordinator shard', async () => {
   await using store = await open(4711, 3);
   await store.join();
   await store.wait(store.cluster.split('m'));

@@ -1,13 +1,13 @@
-// MIT 6.824, part 4B: clients go on while nodes join, leave and lose their power, and shards move.
+// Tests from MIT 6.824, lab 4B: clients keep running while nodes join, leave and crash, and shards move.
 import { seededTest, seeds } from '../../support/seeds.js';
 import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 
-const EXACT = 'each append is there once and in order, each read exact';
+const EXACT = 'each append is applied once and in order, and each read returns the current value';
 const o = { timeoutMs: PATIENCE_MS };
 
 for (const seed of seeds(4301)) {
-  const title = 'Concurrent1: one change comes before the last one is done, and nodes lose their power meanwhile';
+  const title = 'Concurrent1: membership changes overlap while nodes crash';
   seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const ledger = new Ledger(store);
@@ -31,7 +31,7 @@ for (const seed of seeds(4301)) {
 }
 
 for (const seed of seeds(4311)) {
-  const title = 'Concurrent2: the nodes are exchanged altogether, twice, and then all lose their power';
+  const title = 'Concurrent2: all nodes are replaced twice, and then all crash';
   seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const ledger = new Ledger(store);
@@ -51,7 +51,7 @@ for (const seed of seeds(4311)) {
 }
 
 for (const seed of seeds(4321)) {
-  const title = 'Challenge1Concurrent: again and again shards move, and all nodes lose their power in the middle of it';
+  const title = 'Challenge1Concurrent: all nodes repeatedly crash while shards are moving';
   seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 5 });
     const ledger = new Ledger(store);
@@ -71,7 +71,7 @@ for (const seed of seeds(4321)) {
       await store.start(...store.sim.ids);
       await store.pass(store.below(900));
       if (round < 4)
-        void Promise.allSettled(moves); // the next round sends them elsewhere
+        void Promise.allSettled(moves); // The next round supersedes these moves.
       else await store.wait(Promise.all(moves));
     }
     await ledger.stop();

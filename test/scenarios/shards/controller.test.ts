@@ -1,4 +1,4 @@
-// MIT 6.824, part 4A: which shards live where, as nodes join and leave, and as people move them.
+// Tests from MIT 6.824, lab 4A: shard placement as nodes join and leave, and as operators move shards.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { statusTable } from '../../../ts/cli/commands/status.js';
@@ -10,26 +10,26 @@ import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-/** Each shard's nodes, by its id. */
+/** Returns the nodes of each shard, keyed by shard id. */
 function homes({ shards }: Configuration): ReadonlyMap<number, readonly number[]> {
   return new Map(shards.map(({ id, nodes }) => [id, nodes]));
 }
 
-/** These nodes have all shards, and none of them has two more than another one. */
+/** Asserts that exactly `nodes` have replicas, and that their replica counts differ by at most one. */
 function isEven(configuration: Configuration, nodes: readonly number[]): void {
   const all = [...homes(configuration).values()].flat();
   assert.deepEqual([...new Set(all)].sort(), [...nodes].sort());
   const counts = nodes.map((id) => all.filter((node) => node === id).length);
-  assert.ok(Math.max(...counts) - Math.min(...counts) <= 1, `shards of ${nodes}: ${counts}`);
+  assert.ok(Math.max(...counts) - Math.min(...counts) <= 1, `replica counts of nodes ${nodes}: ${counts}`);
 }
 
-/** Replicas that `after` has and `before` had not. */
+/** Returns the node id of each replica that exists in `after` but not in `before`. */
 function copies(before: Configuration, after: Configuration): number[] {
   const old = homes(before);
   return [...homes(after)].flatMap(([id, nodes]) => nodes.filter((node) => !old.get(id)?.includes(node)));
 }
 
-test('TestBasic, joins and leaves: shards are spread evenly, and as few as possible move', async () => {
+test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minimum number of moves', async () => {
   await using store = await ShardedStore.open({ seed: 4101, nodes: 3, splits: '123456789' });
   let before = await store.settled();
   isEven(before, [1, 2, 3]);
@@ -43,17 +43,17 @@ test('TestBasic, joins and leaves: shards are spread evenly, and as few as possi
       after,
       Array.from({ length: id }, (_, i) => i + 1),
     );
-    assert.deepEqual(copies(before, after), Array(share).fill(id), 'copies go to the new node alone');
+    assert.deepEqual(copies(before, after), Array(share).fill(id), 'only the new node may receive replicas');
     before = after;
   }
   await store.leave(2);
   const after = await store.settled();
   isEven(after, [1, 3, 4, 5]);
   const had = [...homes(before).values()].filter((nodes) => nodes.includes(2)).length;
-  assert.equal(copies(before, after).length, had, 'only what the node had is copied');
+  assert.equal(copies(before, after).length, had, 'only the replicas of the removed node may move');
 });
 
-test('TestBasic, historical queries: whichever node is down, each configuration is told as it was', async () => {
+test('TestBasic, historical queries: past configurations can be queried while any one node is down', async () => {
   await using store = await ShardedStore.open({ seed: 4102, nodes: 3 });
   const told = [await store.settled()];
   await store.join();
@@ -66,19 +66,19 @@ test('TestBasic, historical queries: whichever node is down, each configuration 
   assert.deepEqual(
     numbers,
     [...new Set(numbers)].sort((a, b) => a - b),
-    'each change has the next number',
+    'configuration numbers must increase with each change',
   );
   for (const down of [1, 2, 3, 4]) {
     await store.crash(down);
     for (const then of told) {
       const shards = then.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
-      assert.deepEqual(await store.query(then.number), { number: then.number, shards }, `while ${down} is down`);
+      assert.deepEqual(await store.query(then.number), { number: then.number, shards }, `while node ${down} is down`);
     }
     await store.start(down);
   }
 });
 
-test('TestBasic, move: shards go where they are told, and stay there when nodes join and leave', async () => {
+test('TestBasic, move: moved shards stay on the requested nodes when other nodes join and leave', async () => {
   await using store = await ShardedStore.open({ seed: 4103, nodes: 6 });
   const { shards } = await store.query();
   const wanted = new Map(shards.map(({ id }, i) => [id, i < 3 ? [1, 2, 3] : [2, 3, 4]]));
@@ -95,7 +95,7 @@ test('TestBasic, move: shards go where they are told, and stay there when nodes 
   isEven(await store.settled(), [1, 2, 3, 4, 6, 7]);
 });
 
-test('TestBasic, concurrent leave and join: while ten clients change nodes and shards, each gets what it asked for', async () => {
+test('TestBasic, concurrent leave and join: concurrent splits, a move, a join and a removal all take effect', async () => {
   await using store = await ShardedStore.open({ seed: 4104, nodes: 5, splits: '5' });
   const [left] = (await store.query()).shards;
   assert.ok(left !== undefined);
@@ -115,7 +115,7 @@ test('TestBasic, concurrent leave and join: while ten clients change nodes and s
   isEven(after, [1, 2, 3, 5, id]);
 });
 
-test('TestMulti: nodes that join together, and leave together', async () => {
+test('TestMulti: replicas are balanced after several nodes join at once, and after several leave at once', async () => {
   await using store = await ShardedStore.open({ seed: 4105, nodes: 3 });
   for (let i = 0; i < 4; i++) await store.join();
   isEven(await store.settled(), [1, 2, 3, 4, 5, 6, 7]);
@@ -123,14 +123,14 @@ test('TestMulti: nodes that join together, and leave together', async () => {
   isEven(await store.settled(), [2, 4, 5, 7]);
 });
 
-test('a node that is told to lead shards does so whenever it can, until they are released', async () => {
+test('a preferred leader leads its shards whenever it is up, until the overrides are released', async () => {
   await using store = await ShardedStore.open({ seed: 4111, nodes: 3, splits: '36' });
   const ids = (await store.query()).shards.map(({ id }) => id);
   const leaders = async (): Promise<unknown[]> => {
     await store.pass(5_000);
     return (await store.query()).shards.map(({ leader }) => leader).sort();
   };
-  const node = store.sim.leader(); // so that another one has to find what was chosen
+  const node = store.sim.leader(); // When the meta leader crashes, its successor must load the overrides.
   for (const shard of ids) await store.wait(store.cluster.lead(node, { shard }));
   assert.deepEqual(await leaders(), [node, node, node]);
   await store.crash(node);
@@ -141,7 +141,7 @@ test('a node that is told to lead shards does so whenever it can, until they are
   assert.deepEqual(await leaders(), [1, 2, 3]);
 });
 
-test('a node that is away keeps its shards for replaceAfterMs, and as long as nobody can take them', async () => {
+test('a crashed node keeps its replicas until replaceAfterMs has passed and another node can take them', async () => {
   const options = { limits: { replaceAfterMs: 8_000 } };
   await using store = await ShardedStore.open({ seed: 4112, nodes: 4, splits: '369', options });
   await store.crash(4);
@@ -155,7 +155,7 @@ test('a node that is away keeps its shards for replaceAfterMs, and as long as no
   isEven(await store.query(), [1, 2, 3]);
 });
 
-test('a chosen leader keeps its shards when others join, and a request that is refused ends no other', async () => {
+test('a preferred leader keeps its shards when nodes join, and a rejected override does not cancel a pending one', async () => {
   await using store = await ShardedStore.open({ seed: 4113, nodes: 3, splits: '36' });
   const chosen = (await store.query()).shards.map(({ id: shard }) => [
     store.cluster.lead(3, { shard }),
@@ -174,7 +174,7 @@ test('a chosen leader keeps its shards when others join, and a request that is r
   );
 });
 
-test('the status names a voter that is away, and its removal has a learner vote in the same change', async () => {
+test('the status suggests removing a crashed voter, and its removal promotes a learner in the same change', async () => {
   await using store = await ShardedStore.open({ seed: 4114, nodes: 3, splits: '5' });
   await store.join();
   await store.crash(3);

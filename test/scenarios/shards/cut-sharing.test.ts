@@ -1,4 +1,4 @@
-// Calls that share a cut, or meet one, do each other no harm.
+// Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -7,7 +7,7 @@ import { FRAME } from '../../../ts/proto/frame.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { at, delayStep, many, repeat, scanned, THREE, threeShards } from '../../support/simulated/snapshot-reads.js';
 
-test('a getMany does not close the scan that it has shared its cut with', async () => {
+test('a getMany that finishes does not release the cross-shard snapshot that it shares with a scan', async () => {
   await using store = await threeShards(5501);
   const kv = at(store, 1);
   const loops = [...THREE, ...THREE].map((key) => repeat(store, () => store.text.increment(key)));
@@ -22,7 +22,7 @@ test('a getMany does not close the scan that it has shared its cut with', async 
   for (const scan of scans) await store.wait(scan.next());
 });
 
-test('scans that are aborted while their cut is made keep no view', async () => {
+test('scans that are aborted while their cross-shard snapshot is taken do not leak read snapshots', async () => {
   await using store = await threeShards(5502);
   for (let i = 0; i < 40; i++) {
     const abort = new AbortController();
@@ -34,17 +34,17 @@ test('scans that are aborted while their cut is made keep no view', async () => 
   await store.wait(scanned(store.text, { timeoutMs: 1_000 }));
 });
 
-test('nodes that make all the backups that they may still send each other their shards', async () => {
+test('nodes at their limit of concurrent backups still send their shards to each other', async () => {
   await using store = await threeShards(5503);
   const answers: unknown[] = [];
   const from = { alive: true, reply: ([kind]: Uint8Array) => void answers.push(kind) };
   for (let backup = 1; backup <= 16; backup++)
     store.sim.node(1 + (backup % 2)).service.handle(encodeBackupRequest({ backup, replica: 0, part: 0 }), from);
-  await store.until(() => answers.length === 16, 'the first parts');
+  await store.until(() => answers.length === 16, 'the first part of each backup');
   assert.deepEqual(answers, Array(16).fill(FRAME.backupPart));
 });
 
-test('a slow cut keeps no key alive', async () => {
+test('a key expires on time while a slow cross-shard snapshot pauses writes', async () => {
   await using store = await threeShards(5504);
   const kv = at(store, 1);
   await store.wait(kv.put('1t', '', { ttlMs: 200 }));
@@ -55,13 +55,13 @@ test('a slow cut keeps no key alive', async () => {
   await store.wait(scan);
 });
 
-test('the parts of one getMany do not count against each other', async () => {
+test('the per-shard reads of one getMany do not count against each other in the client queue limit', async () => {
   await using store = await threeShards(5505);
   const client = await store.connect({ queueCommandsMax: 100 });
   await store.wait(client.getMany(Array(100).fill(THREE).flat()));
 });
 
-test('a node that makes cuts alone does not rest as if all nodes made them', async () => {
+test('a node takes cross-shard snapshots at a higher rate when no other node takes them', async () => {
   await using store = await ShardedStore.open({ seed: 5506, nodes: 5 });
   const cutsAt = async (...nodes: number[]): Promise<number> => {
     let cuts = 0;
@@ -71,5 +71,5 @@ test('a node that makes cuts alone does not rest as if all nodes made them', asy
     return cuts / nodes.length;
   };
   const [alone, together] = [await cutsAt(1), await cutsAt(1, 2, 3, 4, 5)];
-  assert.ok(alone > 2 * together, `${alone} cuts alone, ${together} for each of five`);
+  assert.ok(alone > 2 * together, `${alone} snapshots with one active node, ${together} per node with five`);
 });

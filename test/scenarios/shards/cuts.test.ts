@@ -1,4 +1,4 @@
-// Cuts: scans with a snapshot, and backups, over several shards.
+// Cross-shard snapshots, as used by snapshot scans, backups and getMany.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -32,7 +32,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const shardOf = async (store: ShardedStore, n: number): Promise<number> => (await store.query()).shards[n - 1]?.id ?? 0;
 
-/** Messages of Raft from and to this node are lost; all others arrive. */
+/** Drops all Raft messages to and from `node`. Other messages are delivered. */
 function deafen({ sim }: ShardedStore, node: number): void {
   sim.hub.weather = (from, to, frame) => ({
     delays: [from, to].includes(node) && isRaftFrame(frame) ? [] : [0.2],
@@ -40,7 +40,7 @@ function deafen({ sim }: ShardedStore, node: number): void {
   });
 }
 
-/** A scan that has told its first entry. What this returns reads the values of the rest. */
+/** Starts a snapshot scan and reads its first entry. Returns a function that reads the remaining values. */
 async function begun(store: ShardedStore, kv = store.text): Promise<() => Promise<string[]>> {
   const scan = kv.scan({ snapshot: true })[Symbol.asyncIterator]();
   await store.wait(scan.next());
@@ -51,7 +51,7 @@ async function begun(store: ShardedStore, kv = store.text): Promise<() => Promis
   return () => store.wait(rest());
 }
 
-test('scans, backups and getMany show one moment while shards split and change their leaders', async () => {
+test('scans, backups and getMany return a point-in-time view while shards split and change leaders', async () => {
   await using store = await threeShards(1911);
   const reads = [
     () => scanned(at(store, 1)),
@@ -67,10 +67,10 @@ test('scans, backups and getMany show one moment while shards split and change t
     await store.pass(150);
   }
   for (const stop of [writer, ...readers]) assert.ok((await stop()) > 2);
-  await store.until(() => views(store) === 0, 'the cuts to end', 100);
+  await store.until(() => views(store) === 0, 'all read snapshots to be released', 100);
 });
 
-test('between its pin and the last one a shard shows nothing new, to watchers and followers neither, and reads go on', async () => {
+test('until all shards are pinned, a pinned shard serves reads but exposes no new write, even to watchers or followers', async () => {
   await using store = await threeShards(1912);
   const changes = store.text.watch({ prefix: '2' })[Symbol.asyncIterator]();
   const echo = changes.next().then(() => store.text.put('3', 'effect'));
@@ -85,7 +85,7 @@ test('between its pin and the last one a shard shows nothing new, to watchers an
   await store.wait(Promise.all([put, echo, changes.return?.()]));
 });
 
-test('a cut is void if a leader was replaced after its pin, though it does not know', async () => {
+test('a cross-shard snapshot is retried if a shard leader is deposed after its pin without noticing', async () => {
   await using store = await threeShards(1913);
   const [shard, kv] = [await shardOf(store, 2), at(store, 3)];
   const scan = scanned(at(store, 2), { gte: '2' });
@@ -104,7 +104,7 @@ test('a cut is void if a leader was replaced after its pin, though it does not k
   assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
 });
 
-test('a cut is void if a leader has written after its pin, as it does when it tries to hand over', async () => {
+test('a cross-shard snapshot is retried if a leader writes after its pin during a leadership transfer', async () => {
   const options = { electionTimeoutMs: 500 };
   await using store = await threeShards(1921, { options });
   const shard = await shardOf(store, 2);
@@ -122,7 +122,7 @@ test('a cut is void if a leader has written after its pin, as it does when it tr
   assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
 });
 
-test('a cut is void if a shard splits before its pin', async () => {
+test('a cross-shard snapshot is retried if a shard splits before its pin', async () => {
   await using store = await threeShards(1914);
   await store.wait(store.text.put('27', 'split off'));
   const backup = buffer(store.sim.node(1).service.backup(() => true));
@@ -131,7 +131,7 @@ test('a cut is void if a shard splits before its pin', async () => {
   assert.equal(entriesOf(await store.wait(backup)).get('27')?.value, 'split off');
 });
 
-test('nobody sees half of a transfer', async () => {
+test('scans, backups and getMany never see a partially applied cross-shard transaction', async () => {
   await using store = await threeShards(1922);
   const transfers = store.sim.ids.map((node) => {
     const kv = at(store, node);
@@ -154,7 +154,7 @@ test('nobody sees half of a transfer', async () => {
   for (const stop of [...readers, ...transfers]) assert.ok((await stop()) > 5);
 });
 
-test('keys that are lent to a dead shard make no other one pause', async () => {
+test('a snapshot scan of keys locked for an unavailable coordinator times out without pausing any writes', async () => {
   await using store = await threeShards(1923, { nodes: 5 });
   const home = await shardOf(store, 3);
   await store.wait(store.cluster.move(home, [3, 4, 5]));
@@ -179,17 +179,17 @@ test('keys that are lent to a dead shard make no other one pause', async () => {
   assert.deepEqual(await store.wait(scanned(store.text)), ['0', 'after', 'after']);
 });
 
-test('a node that vanishes in the midst of its cut holds nobody up for two seconds', async () => {
+test('when a node is partitioned while it takes a cross-shard snapshot, writes resume within two seconds', async () => {
   await using store = await threeShards(1915);
   const kv = at(store, 2);
   scanned(at(store, 1), { timeoutMs: 500 }).catch(() => undefined);
   await delayStep(store, 'pin', 3, 100);
   store.sim.hub.partition([1], [2, 3]);
   await store.wait(kv.put('2', 'goes on', { timeoutMs: 2_000 }));
-  await store.until(() => views(store) === 0, 'the cut to end', 2_000);
+  await store.until(() => views(store) === 0, 'all read snapshots to be released', 2_000);
 });
 
-test('a client cannot take the steps of a cut', async () => {
+test('a cross-shard snapshot step sent by a client is rejected', async () => {
   await using store = await threeShards(1916);
   const group = await shardOf(store, 1);
   const frame = encodeCutRequest({ what: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
@@ -197,7 +197,7 @@ test('a client cannot take the steps of a cut', async () => {
     assert.equal(codeOf(new Asker(store.sim).ask(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });
 
-test('a dead shard is named, and makes no other one pause', async () => {
+test('a snapshot scan of an unavailable shard names it in the error, and does not pause writes on other shards', async () => {
   await using store = await threeShards(1917, { nodes: 5 });
   const dead = await shardOf(store, 3);
   await store.wait(store.cluster.move(dead, [3, 4, 5]));
@@ -212,7 +212,7 @@ test('a dead shard is named, and makes no other one pause', async () => {
   assert.deepEqual(await store.wait(scanned(store.text, { lt: '3' })), ['0', '0']);
 });
 
-test('a cut outlasts splits, moves, expiry and a slow reader; what had expired before is not in it', async () => {
+test('a cross-shard snapshot is unaffected by later splits, moves and expiry, and excludes keys that expired before it', async () => {
   await using store = await threeShards(1918, { nodes: 4 });
   const { text, cluster } = store;
   await store.wait(Promise.all([text.put('3a', 'over', { ttlMs: 20 }), text.put('3b', 'lives', { ttlMs: 900 })]));
@@ -230,13 +230,13 @@ test('a cut outlasts splits, moves, expiry and a slow reader; what had expired b
   await store.wait(cluster.move(await shardOf(store, 4), [1, 2, 3]));
 });
 
-test('a cut ends with its client, its maker or a node that keeps a part', async () => {
+test('a cross-shard snapshot is released when its client closes, or its coordinator or a participating node crashes', async () => {
   await using store = await threeShards(1919);
   const client = await store.connect();
   await begun(store, client.as('utf8', 'utf8'));
   assert.equal(views(store), 3);
   await store.wait(client.close());
-  await store.until(() => views(store) === 0, 'the cut to end', 1_000);
+  await store.until(() => views(store) === 0, 'all read snapshots to be released', 1_000);
   const rest = await begun(store, at(store, 1));
   await begun(store, at(store, 3));
   await store.crash(3);
@@ -245,7 +245,7 @@ test('a cut ends with its client, its maker or a node that keeps a part', async 
   assert.equal(views(store, [1, 2]), 0);
 });
 
-test('a cut of a hundred shards counts as one view, and a client leaves places for others', async () => {
+test('a snapshot of 100 shards counts as one read snapshot, and one client cannot use up the limit', async () => {
   const keys = Array.from({ length: 100 }, (_, i) => String.fromCharCode(0x100 + i));
   const options = { storage: { viewsMax: 4 } };
   await using store = await ShardedStore.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });

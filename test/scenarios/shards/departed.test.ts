@@ -1,4 +1,4 @@
-// Reads at a node that a shard leaves, or comes to: nothing that was written long ago is ever taken for absent.
+// Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Room } from '../../../ts/base/room.js';
@@ -10,7 +10,7 @@ import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { of } from '../../support/simulated/shards.js';
 import { Asker } from '../../support/simulated/simulation.js';
 
-/** It reads no answers while it has no room. */
+/** A client whose send capacity a test can set to 'none', which blocks its reads. */
 class SlowReader extends Asker {
   room: Room = 'any';
   rows = -1;
@@ -23,7 +23,7 @@ class SlowReader extends Asker {
 
 interface Scene {
   readonly store: ShardedStore;
-  /** Of the first shard. */
+  /** The id of the first shard. */
   readonly group: number;
   readonly nodes: readonly number[];
   readonly outsider: number;
@@ -42,7 +42,7 @@ async function scene(seed: number): Promise<Scene> {
   return { store, group, nodes, outsider, leader: () => sim.ids.find(leads) ?? 0 };
 }
 
-/** What a read that was held back is answered once its replica has gone from node `from`. */
+/** Sends a read that backpressure blocks, moves the replica off the node, and returns the response to that read. */
 async function heldWhileItLeaves(
   { store, group, nodes, outsider }: Scene,
   reader: SlowReader,
@@ -56,8 +56,9 @@ async function heldWhileItLeaves(
   await store.pass(100);
   assert.equal(reader.answers.has(request), false);
   await store.wait(store.cluster.move(group, [...nodes.filter((id) => id !== from), outsider]));
-  await store.until(() => store.sim.process(from).host?.find(group) === undefined, 'the replica to go');
-  await store.until(() => reader.answers.has(request), 'an answer', 1_000); // although it still reads nothing else
+  await store.until(() => store.sim.process(from).host?.find(group) === undefined, 'the replica to be removed');
+  // The error is sent even without send capacity.
+  await store.until(() => reader.answers.has(request), 'a response', 1_000);
   return reader.answers.get(request);
 }
 
@@ -65,7 +66,7 @@ function assertElsewhere(answer: Answer | undefined): void {
   assert.equal(answer?.kind === 'error' && answer.error.code, 'ERAFT_NOT_LEADER');
 }
 
-test('a stale read that waits is sent elsewhere when its replica goes', async () => {
+test('a blocked stale read fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
   const here = await scene(3);
   await using store = here.store;
   const { revision } = await store.wait(store.text.put('00', 'always there'));
@@ -75,7 +76,7 @@ test('a stale read that waits is sent elsewhere when its replica goes', async ()
   assertElsewhere(await heldWhileItLeaves(here, new SlowReader(store.sim), follower, read));
 });
 
-test('so is a page of a stale scan', async () => {
+test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
   const here = await scene(3);
   await using store = here.store;
   const follower = here.nodes.find((id) => id !== here.leader()) ?? 0;
@@ -91,7 +92,7 @@ test('so is a page of a stale scan', async () => {
   assert.equal(reader.rows, -1);
 });
 
-test('so is a linearizable read at a leader that slept while others took its place', async () => {
+test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is replaced and removed during a pause', async () => {
   for (const seed of [3, 4, 5]) {
     const here = await scene(seed);
     await using store = here.store;
@@ -103,26 +104,26 @@ test('so is a linearizable read at a leader that slept while others took its pla
     reader.room = 'none';
     const request = reader.send(old, read());
     await store.pass(100);
-    // The machine is suspended, so its connections break meanwhile; when it wakes up, it still takes itself for the leader.
+    // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
     const others = sim.ids.filter((id) => id !== old);
     sim.process(old).clock?.pause();
     for (const other of others) sim.hub.sever(old, other);
     sim.hub.partition([old], others);
     await store.until(
       () => others.some((id) => sim.process(id).host?.find(here.group)?.node.role === 'leader'),
-      'another leader',
+      'a new leader',
     );
     await store.wait(store.cluster.move(here.group, others));
     sim.hub.heal();
     sim.process(old).resume();
-    await store.until(() => sim.process(old).host?.find(here.group) === undefined, 'the replica to go');
+    await store.until(() => sim.process(old).host?.find(here.group) === undefined, 'the replica to be removed');
     reader.room = 'any';
-    await store.until(() => reader.answers.has(request), 'an answer');
+    await store.until(() => reader.answers.has(request), 'a response');
     assertElsewhere(reader.answers.get(request));
   }
 });
 
-test('a look into memory says that it does not know, while a shard is on its way here', async () => {
+test('while a replica is moving to a node, a cached read there reports a cache miss and never a missing key', async () => {
   const here = await scene(3);
   await using store = here.store;
   const found = new Set<string>();
@@ -134,7 +135,7 @@ test('a look into memory says that it does not know, while a shard is on its way
     const value = store.sim.node(here.outsider).service.peek(Buffer.from('00'));
     found.add(value === null ? 'not in memory' : value === undefined ? 'absent' : 'there');
     return isOver;
-  }, 'the move');
+  }, 'the move to finish');
   await move;
   assert.ok(found.has('not in memory') && !found.has('absent'), [...found].join());
 });

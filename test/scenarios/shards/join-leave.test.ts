@@ -1,4 +1,4 @@
-// MIT 6.824, part 4B: nodes come and go, one change after the other.
+// Tests from MIT 6.824, lab 4B: nodes join and leave, one change at a time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { infoOf } from '../../../ts/base/feature-level.js';
@@ -11,7 +11,7 @@ import { Ledger } from './ledger.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('JoinLeave: three nodes join, the three first ones leave and are shut down: everything is there', async () => {
+test('JoinLeave: no data is lost when three nodes join and the original three leave', async () => {
   await using store = await ShardedStore.open({ seed: 4211, nodes: 3 });
   const ledger = new Ledger(store);
   await ledger.append();
@@ -24,7 +24,7 @@ test('JoinLeave: three nodes join, the three first ones leave and are shut down:
   for (const { nodes } of (await store.settled()).shards) assert.deepEqual(nodes, [4, 5, 6]);
 });
 
-test('Snapshot: the same while logs are cut, and after a loss of power everywhere', async () => {
+test('Snapshot: no data is lost when nodes join and leave with log compaction, and all nodes then crash', async () => {
   await using store = await ShardedStore.open({ seed: 4212, nodes: 3, options: CUT });
   const ledger = new Ledger(
     store,
@@ -39,14 +39,14 @@ test('Snapshot: the same while logs are cut, and after a loss of power everywher
   await store.pass(1_000);
   const left = [3, 4, 5, 6];
   const cut = left.flatMap((id) => store.sim.process(id).host?.groups ?? []).filter(({ node }) => node.firstIndex > 1);
-  assert.ok(cut.length > 10, `${cut.length} logs were cut`);
+  assert.ok(cut.length > 10, `only ${cut.length} logs were compacted`);
   await store.crash(...left);
   await store.start(...left);
   await ledger.checkAndAppend();
   await ledger.check();
 });
 
-test('who joins at the address of an absent learner does not push it out while it has shards', async () => {
+test('a node that joins at the address of a crashed learner does not evict it while the learner has replicas', async () => {
   await using store = await ShardedStore.open({ seed: 4213, nodes: 3 });
   const learner = await store.join();
   assert.ok((await store.settled()).shards.some(({ nodes }) => nodes.includes(learner)));
@@ -58,10 +58,10 @@ test('who joins at the address of an absent learner does not push it out while i
     return nodes.map(({ id }) => id);
   };
   assert.deepEqual(await joinAs('a'), [1, 2, 3, 4, 5]);
-  assert.deepEqual(await joinAs('b'), [1, 2, 3, 4, 6], 'one that has none gives way');
+  assert.deepEqual(await joinAs('b'), [1, 2, 3, 4, 6], 'a learner without replicas must be evicted');
 });
 
-test('a removal that would leave no majority moves no shard', async () => {
+test('a node removal that would leave no quorum fails and moves no replica', async () => {
   await using store = await ShardedStore.open({ seed: 4214, nodes: 5 });
   await store.crash(4, 5);
   await store.pass(5_000);
@@ -75,12 +75,12 @@ test('a removal that would leave no majority moves no shard', async () => {
   assert.equal(await onThree(), before);
 });
 
-test('a release ends a move to a node that is dead', async () => {
+test('releasing a placement override cancels a move to a crashed node', async () => {
   await using store = await ShardedStore.open({ seed: 4215, nodes: 4, splits: '5' });
   const { id, nodes } = (await store.query()).shards[0] ?? assert.fail();
   const dead = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
   const moving = store.cluster.move(id, [dead, ...nodes.slice(1)], { timeoutMs: 4_000 });
-  await store.until(() => store.sim.process(dead).host?.atlas.find(id)?.learners.length === 1, 'its beginning');
+  await store.until(() => store.sim.process(dead).host?.atlas.find(id)?.learners.length === 1, 'the move to start');
   await store.crash(dead);
   await assert.rejects(store.wait(moving));
   assert.deepEqual((await store.query()).shards[0]?.learners, [dead]);

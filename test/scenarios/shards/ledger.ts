@@ -6,7 +6,7 @@ import { KEYS, PATIENCE_MS, type ShardedStore } from '../../support/simulated/sh
 const OPTIONS = { timeoutMs: PATIENCE_MS };
 const THINK_MS = 100;
 
-/** What each key must hold: all that was appended to it, once and in order. */
+/** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
 export class Ledger {
   readonly #store: ShardedStore;
   readonly #text: Store;
@@ -15,7 +15,7 @@ export class Ledger {
   #writers: Promise<void> | null = null;
   #isStopped = false;
 
-  /** @param text - whoever reads and writes */
+  /** @param client - The client that sends the reads and appends. */
   constructor(store: ShardedStore, keys = KEYS, text = store.text) {
     this.#store = store;
     this.#text = text;
@@ -26,12 +26,12 @@ export class Ledger {
     return this.#appends;
   }
 
-  /** Appends to each key. */
+  /** Appends once to each key. */
   async append(bytes = 20): Promise<void> {
     await this.#store.wait(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
   }
 
-  /** Each key holds exactly what it must. */
+  /** Asserts that each key has its expected value. */
   async check(keys: readonly string[] = [...this.#expected.keys()]): Promise<void> {
     await this.#store.wait(Promise.all(keys.map((key) => this.#check(key))));
   }
@@ -41,16 +41,16 @@ export class Ledger {
     await this.append();
   }
 
-  /** From now on somebody appends to each key, one after the other, and reads it now and then. */
+  /** Starts one background writer per key, which appends sequentially and occasionally checks the value. */
   start(): void {
     this.#isStopped = false;
     this.#writers = Promise.all([...this.#expected.keys()].map((key) => this.#write(key))).then(() => undefined);
   }
 
-  /** Ends that, and looks at each key. */
+  /** Stops the background writers and checks every key. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    await this.#store.wait(this.#writers ?? Promise.resolve(), 'answers to all appends');
+    await this.#store.wait(this.#writers ?? Promise.resolve(), 'responses to all appends');
     await this.check();
   }
 

@@ -1,4 +1,5 @@
-// What nodes tell each other of shards gets lost: a queue is full, or a node is busy with itself. They find out, and make up for it.
+// Anti-entropy: nodes recover descriptor broadcasts that they missed because a send queue was full or the node was
+// under repair.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LinkedKeyValue } from '../../../ts/client/linked-key-value.js';
@@ -14,7 +15,9 @@ const assertGolden = goldenFile(import.meta.url);
 
 const SPLITS = '369';
 
-/** Nothing that others send to this node finds room in their queues, until the end is called. */
+/**
+ * Simulates full send queues to `node`: all frames from other nodes are dropped until the returned function is called.
+ */
 function fillQueues({ sim: { hub } }: ShardedStore, node: number): () => void {
   const transmit = hub.transmit.bind(hub);
   hub.transmit = (from, to, frame) => (to !== node || from.id === node) && transmit(from, to, frame);
@@ -27,7 +30,7 @@ function leaderOf({ sim }: ShardedStore, group: number, among = sim.ids): number
   return among.find((id) => sim.process(id).host?.find(group)?.node.role === 'leader') ?? 0;
 }
 
-/** A shard that has no replica where shards are placed. */
+/** Returns a shard that has no replica on the meta leader, where the placement controller runs. */
 async function remoteShard(store: ShardedStore): Promise<{ id: number; digit: string; home: number }> {
   const { shards } = await store.query();
   const home = store.sim.leader();
@@ -36,7 +39,7 @@ async function remoteShard(store: ShardedStore): Promise<{ id: number; digit: st
   return { id: shard.id, digit: Buffer.from(shard.start).toString() || '0', home };
 }
 
-test('the news of a split is lost: its keys are reached all the same, and shards are placed', async () => {
+test('when the meta leader misses the broadcast of a split, the new shard is still reachable and later splits work', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 4, splits: SPLITS });
   const { sim, cluster } = store;
   const { id, digit, home } = await remoteShard(store);
@@ -47,9 +50,9 @@ test('the news of a split is lost: its keys are reached all the same, and shards
     Math.max(...sim.ids.map((node) => sim.process(node).host?.find(id)?.node.lastIndex ?? 0));
   const [newest, last] = [Math.max(...groups()), length()];
   const split = cluster.split(`${digit}5`);
-  await store.until(() => length() > last, 'the record: the order has arrived');
+  await store.until(() => length() > last, 'the shard leader to append the split entry');
   const empty = fillQueues(store, home);
-  await store.until(() => Math.max(...groups()) > newest, 'the new shard');
+  await store.until(() => Math.max(...groups()) > newest, 'the child shard');
   await store.pass(400);
   empty();
   await store.wait(split);
@@ -57,21 +60,21 @@ test('the news of a split is lost: its keys are reached all the same, and shards
   await store.wait(cluster.split('4x'));
 });
 
-test('the news of who leads a quiet shard is lost: it can be split', async () => {
+test('when the meta leader misses the leader change of a quiesced shard, the shard can still be split', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 4, splits: SPLITS });
   const { id, digit, home } = await remoteShard(store);
-  await store.pass(5_000); // it rests
+  await store.pass(5_000); // The shard quiesces.
   const old = leaderOf(store, id);
   const empty = fillQueues(store, home);
   await store.crash(old);
   const others = store.sim.ids.filter((node) => node !== old);
-  await store.until(() => leaderOf(store, id, others) !== 0, 'another leader');
+  await store.until(() => leaderOf(store, id, others) !== 0, 'a new leader');
   await store.pass(300);
   empty();
   await store.wait(store.cluster.split(`${digit}5`));
 });
 
-test('a node that waits for others before it takes part knows the shards that are made meanwhile', async () => {
+test('a node learns of the shards that were created while it waited for its recovery quorum', async () => {
   await using store = await ShardedStore.open({ seed: 2, nodes: 5, splits: SPLITS });
   const { sim, cluster } = store;
   const [late = 0, away = 0] = sim.ids.filter((id) => id !== sim.leader());
@@ -81,10 +84,10 @@ test('a node that waits for others before it takes part knows the shards that ar
   await store.start(late);
   for (const digit of '0369') await store.wait(store.text.put(digit, 'x'));
   await store.crash(late, away);
-  replica.putBack(); // an older copy, so that it asks all others what it has promised
+  replica.putBack(); // After this rollback, the node must hear from all its peers before it participates.
   const problem = (): string => sim.process(late).host?.problem ?? '';
   await store.start(late);
-  await store.until(() => problem() !== '', 'the node to notice');
+  await store.until(() => problem() !== '', 'the node to detect the rollback');
   const { shards } = await store.query();
   const isLed = ({ nodes }: { nodes: readonly number[] }): boolean => !nodes.includes(late) || !nodes.includes(away);
   const starts = shards.filter(isLed).map(({ start }) => Buffer.from(start).toString() || '0');
@@ -93,8 +96,8 @@ test('a node that waits for others before it takes part knows the shards that ar
   assertGolden('older copy waits for a peer', maskNumbers(problem()));
   await store.pass(5_000);
   await store.start(away);
-  await store.until(() => problem() === '', 'the node to take part');
-  // As `Store` and HTTP do on that node.
+  await store.until(() => problem() === '', 'the node to finish recovery');
+  // An in-process client, as used by `Store` and the HTTP API on that node.
   const clock = new ProcessClock(sim.time);
   const kv = new LinkedKeyValue({
     ...{ link: new LocalLink(sim.node(late).service), clock, deadlines: clock, random: sim.random },
@@ -103,7 +106,7 @@ test('a node that waits for others before it takes part knows the shards that ar
   for (const digit of '0369') for (const key of [`${digit}1`, `${digit}7`]) await store.wait(kv.put(key, 'x'));
 });
 
-test('half of all news is lost: all nodes know the same soon afterwards, and then tell each other nothing', async () => {
+test('after half of all control messages are lost, the shard maps converge and nodes then exchange only digests', async () => {
   await using store = await ShardedStore.open({ seed: 3, nodes: 5, splits: SPLITS });
   const { sim, cluster } = store;
   const { hub, random } = sim;
@@ -121,7 +124,7 @@ test('half of all news is lost: all nodes know the same soon afterwards, and the
   for (const { id } of shards) {
     const leader = leaderOf(store, id);
     const known = sim.ids.map((node) => sim.process(node).host?.atlas.find(id)?.leader);
-    assert.deepEqual(known, [leader, leader, leader, leader, leader], `who leads shard ${id}`);
+    assert.deepEqual(known, [leader, leader, leader, leader, leader], `leader of shard ${id}`);
   }
   const words: GroupWord[] = [];
   hub.onSend = (_from, _to, frame) => {

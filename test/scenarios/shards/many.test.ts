@@ -1,4 +1,4 @@
-// getMany over several shards.
+// Cross-shard getMany.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
@@ -15,7 +15,7 @@ import {
   views,
 } from '../../support/simulated/snapshot-reads.js';
 
-/** getMany, whose reads reach their shards one by one: `before[i]` happens before read i. */
+/** Runs a getMany whose per-shard reads are delivered one at a time. `before[i]` runs before read `i`. */
 async function slowly(store: ShardedStore, keys: string[], before: (() => Promise<unknown>)[]) {
   const { service } = store.sim.node(1);
   let line = Promise.resolve();
@@ -32,16 +32,16 @@ async function slowly(store: ShardedStore, keys: string[], before: (() => Promis
       });
     },
   });
-  await store.wait(kv.get('1')); // for the map
+  await store.wait(kv.get('1')); // Loads the shard map.
   events = before;
   return await store.wait(many(kv, keys));
 }
 
 for (const isAbsent of [false, true]) {
-  test(`keys that change and change back between the rounds are noticed: ${isAbsent ? 'absent' : 'present'} ones`, async () => {
+  test(`double collect detects a key that changes and changes back to ${isAbsent ? 'absent' : 'present'} between rounds`, async () => {
     await using store = await threeShards(1901);
     const { text } = store;
-    // One of the two has the token at any time, but never the one that is being read.
+    // At least one of the two keys holds the token at all times, but never the key that is being read.
     const pass = (from: string, to: string) => async () => {
       await text.put(to, 'token');
       await (isAbsent ? text.delete(from) : text.put(from, '0'));
@@ -51,7 +51,7 @@ for (const isAbsent of [false, true]) {
   });
 }
 
-test('quiet keys of busy shards, absent ones too, are read without a cut, in the order of the call', async () => {
+test('getMany of unchanged or missing keys on busy shards needs no cross-shard snapshot, and keeps the key order', async () => {
   await using store = await threeShards(1902);
   const cuts = countSteps(store, 'drain');
   const writers = [...'123123'].map((shard) => repeat(store, () => store.text.put(`${shard}/${store.below(99)}`, '')));
@@ -63,7 +63,7 @@ test('quiet keys of busy shards, absent ones too, are read without a cut, in the
   assert.equal(cuts(), 0);
 });
 
-test('keys that are as the last call found them take one round, and a change is seen', async () => {
+test('a repeated getMany takes one round if its keys are unchanged, and returns the new value if one changed', async () => {
   await using store = await threeShards(1906);
   let reads = 0;
   const kv = at(store, 1, {
@@ -79,7 +79,7 @@ test('keys that are as the last call found them take one round, and a change is 
   assert.deepEqual([await store.wait(many(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);
 });
 
-test('a thousand callers read keys that never rest: they share cuts, and writes go on', async () => {
+test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and do not starve writes', async () => {
   await using store = await threeShards(1903);
   const cuts = countSteps(store, 'drain');
   const hot = ['1h', '2h', '3h'];
@@ -99,11 +99,11 @@ test('a thousand callers read keys that never rest: they share cuts, and writes 
     Math.min(...reads) > 1 && climbed > usual / 2,
     `${Math.min(...reads)} reads; ${climbed} of ${usual} writes`,
   );
-  assert.ok(cuts() > 0 && cuts() < 100, `${cuts()} cuts`);
-  await store.until(() => views(store) === 0, 'the cuts to end', 100);
+  assert.ok(cuts() > 0 && cuts() < 100, `${cuts()} cross-shard snapshots`);
+  await store.until(() => views(store) === 0, 'all read snapshots to be released', 100);
 });
 
-test('a node that is cut off answers a stale getMany within a shard, and not beyond it', async () => {
+test('a partitioned node serves a stale getMany within one shard, but times out on a cross-shard one', async () => {
   await using store = await threeShards(1904);
   const kv = at(store, 1);
   await store.wait(many(kv));
@@ -114,7 +114,7 @@ test('a node that is cut off answers a stale getMany within a shard, and not bey
   await assert.rejects(store.wait(kv.getMany(THREE, o)), { code: 'ERAFT_READ_TIMEOUT' });
 });
 
-test('limits and signals are those of one shard', async () => {
+test('a cross-shard getMany enforces the same limits and abort signal as a single-shard one', async () => {
   await using store = await threeShards(1905);
   const { text } = store;
   const refused = (call: Promise<unknown>, code: string) => assert.rejects(store.wait(call), { code });
@@ -128,12 +128,12 @@ test('limits and signals are those of one shard', async () => {
   await refused(call, 'ERAFT_ABORTED');
 });
 
-test('more shards are read than a connection takes reads at once', async () => {
+test('getMany succeeds when it spans more shards than inflightBatchesMax', async () => {
   await using store = await threeShards(1907, { options: { inflightBatchesMax: 1 } });
   assert.equal((await store.wait(store.text.getMany(THREE, { timeoutMs: 500 }))).length, 3);
 });
 
-test('a call is not refused because its own keys fill the queue', async () => {
+test('getMany succeeds when it has more keys than queueCommandsMax', async () => {
   await using store = await threeShards(1908);
   const kv = (await store.connect({ queueCommandsMax: 2 })).as('utf8', 'utf8');
   assert.deepEqual(await store.wait(many(kv)), ['0', '0', '0']);

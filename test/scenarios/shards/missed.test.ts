@@ -1,19 +1,19 @@
-// MIT 6.824, part 4B: nodes that are away while shards move, several times.
+// Tests from MIT 6.824, lab 4B: nodes that are down during several placement changes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { CUT } from './cut.js';
 import { Ledger } from './ledger.js';
 
-/** The node has replicas of those shards that live there, and of no others. */
+/** Waits until the node has replicas of exactly the shards that are assigned to it. */
 async function isUpToDate(store: ShardedStore, node: number): Promise<void> {
   const { shards } = await store.settled();
   const wanted = shards.filter(({ nodes }) => nodes.includes(node)).map(({ id }) => id);
   const held = (): number[] => (store.sim.process(node).host?.groups ?? []).map(({ id }) => id).filter((id) => id > 1);
-  await store.until(() => String(held().sort()) === String(wanted.sort()), `node ${node} has shards ${wanted}`, 20_000);
+  await store.until(() => String(held().sort()) === String(wanted.sort()), `node ${node} to have shards ${wanted}`, 20_000);
 }
 
-test('MissChange: nodes that were away through many configurations come back, and have what they should have by then', async () => {
+test('MissChange: a node that missed several placement changes converges to its assigned replicas after a restart', async () => {
   await using store = await ShardedStore.open({ seed: 4221, nodes: 5, options: CUT });
   const ledger = new Ledger(store);
   await ledger.append(1_000);
@@ -43,7 +43,7 @@ test('MissChange: nodes that were away through many configurations come back, an
   await ledger.check();
 });
 
-test('a node whose folder is an older copy is given its shards anew, though nothing else changes', async () => {
+test('a node with a rolled-back data directory receives its replicas again, even if all shards are quiesced', async () => {
   await using store = await ShardedStore.open({ seed: 4222, nodes: 5 });
   const ledger = new Ledger(store);
   await ledger.append();
@@ -52,17 +52,17 @@ test('a node whose folder is an older copy is given its shards anew, though noth
   old.copyFolder();
   await store.start(2);
   await ledger.append();
-  await store.pass(3_000); // all shards rest
+  await store.pass(3_000); // All shards quiesce.
   await store.crash(2, 5);
   old.putBack();
   const problem = (): string | undefined => store.sim.node(2).service.status().problem;
   await store.start(2);
-  await store.until(() => problem() !== undefined, 'node 2 to notice');
-  await store.crash(2); // it waits for node 5, which may know what it has promised
+  await store.until(() => problem() !== undefined, 'node 2 to detect the rollback');
+  await store.crash(2); // Node 2 is waiting for node 5, which is in its recovery quorum.
   await store.start(2);
   await store.pass(500);
   await store.start(5);
-  await store.until(() => problem() === undefined, 'node 2 to have everything again', 30_000);
+  await store.until(() => problem() === undefined, 'node 2 to finish recovery', 30_000);
   await isUpToDate(store, 2);
   await ledger.checkAndAppend();
 });

@@ -1,4 +1,4 @@
-// Clients that have not heard of a split, when the shard that they know has stopped and the new one is healthy.
+// Clients with a shard map from before a split, when the parent shard is unavailable and the child shard is healthy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Store } from '../../simulation/workload.js';
@@ -13,7 +13,7 @@ async function keysFrom(kv: Store, gte: string): Promise<string[]> {
 const reads = (kv: Store) => kv.get('4');
 const writes = (kv: Store) => kv.put('4', 'four');
 
-/** What a client has done before the split, what it does afterwards, and what comes of that. */
+/** Each case has a client's operation before the split, its operation after the split, and the expected result. */
 const CLIENTS: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: Store) => Promise<unknown>, unknown][] = [
   [reads, reads, 'four'],
   [reads, (kv) => keysFrom(kv, '3'), ['4']],
@@ -26,7 +26,7 @@ for (const lost of [
   [1, 2],
   [1, 2, 3],
 ]) {
-  test(`clients with an old map reach a new shard, though the old one has lost the nodes ${lost}`, async () => {
+  test(`clients with a stale shard map reach the child shard when nodes ${lost} of the parent shard are down`, async () => {
     await using store = await ShardedStore.open({ seed: 4601, nodes: 6, splits: '5' });
     const clients: Store[] = [];
     for (const [before] of CLIENTS) {
@@ -34,9 +34,9 @@ for (const lost of [
       await store.wait(before(kv));
       clients.push(kv);
     }
-    const [old, fresh] = (await store.wait(store.cluster.split('2'))).shards;
-    assert.ok(old !== undefined && fresh !== undefined);
-    await store.wait(store.cluster.move(old.id, [1, 2, 3]));
+    const [parent, fresh] = (await store.wait(store.cluster.split('2'))).shards;
+    assert.ok(parent !== undefined && fresh !== undefined);
+    await store.wait(store.cluster.move(parent.id, [1, 2, 3]));
     await store.wait(store.cluster.move(fresh.id, [4, 5, 6]));
     await store.crash(...lost);
     await store.pass(3_000);
@@ -48,16 +48,16 @@ for (const lost of [
   });
 }
 
-test('after a power failure, the shards whose nodes are back serve old and new clients, though nobody tells of the others', async () => {
+test('after a power failure, shards whose nodes have restarted serve old and new clients while the other shards are down', async () => {
   await using store = await ShardedStore.open({ seed: 4602, nodes: 6, splits: '16789' });
-  const old = await store.connect({ timeoutMs: 10_000 });
-  await store.wait(old.put('2', '1'));
+  const oldClient = await store.connect({ timeoutMs: 10_000 });
+  await store.wait(oldClient.put('2', '1'));
   const { shards } = await store.wait(store.cluster.split('3'));
   for (const [i, { id }] of shards.entries())
     await store.wait(store.cluster.move(id, i >= 1 && i <= 3 ? [4, 5, 6] : [1, 2, 3]));
   await store.crash(...store.sim.ids);
   await store.start(4, 5, 6);
-  for (const [i, client] of [old, await store.connect({ timeoutMs: 10_000 })].entries()) {
+  for (const [i, client] of [oldClient, await store.connect({ timeoutMs: 10_000 })].entries()) {
     assert.equal((await store.wait(client.increment('2'))).value, 2 + i);
     assert.equal((await store.wait(client.increment('4'))).value, 1 + i);
   }

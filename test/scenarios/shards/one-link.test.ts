@@ -1,11 +1,11 @@
-// The link between two nodes is cut. Both still reach all others, and their clients.
+// Partial partitions: two nodes cannot reach each other, but both reach all other nodes and their clients.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
 
 const o = { timeoutMs: 20_000 };
 
-/** Each group with its term and the node that leads it. */
+/** Returns a description of each leader: its group, term and node. */
 function leaderships({ sim }: ShardedStore): string[] {
   const led = sim.ids.flatMap((id) =>
     (sim.process(id).host?.groups ?? [])
@@ -20,11 +20,11 @@ const leadersOf = (store: ShardedStore): Set<number> => new Set(leaderships(stor
 function cutBetween({ sim: { hub } }: ShardedStore, a: number, b: number): void {
   hub.cut(a, b);
   hub.cut(b, a);
-  hub.sever(a, b); // as real connections that fall silent are
+  hub.sever(a, b); // Real connections also close when they fall silent.
 }
 
 for (const nodes of [3, 5]) {
-  test(`of ${nodes} nodes, the two at a cut link make way: transactions and snapshots over all shards go on`, async () => {
+  test(`when two of ${nodes} nodes lose their link, both give up their leaderships and cross-shard operations succeed`, async () => {
     await using store = await ShardedStore.open({ seed: nodes, nodes });
     const { sim, text } = store;
     await store.until(() => leadersOf(store).size === nodes, 'every node to lead a shard');
@@ -48,14 +48,14 @@ for (const nodes of [3, 5]) {
     };
     assert.deepEqual(await store.wait(scan()), KEYS);
     await store.pass(20_000);
-    assert.deepEqual(leaderships(store), settled, 'nobody hands over again');
+    assert.deepEqual(leaderships(store), settled, 'leadership must stay stable');
 
     sim.hub.heal();
-    await store.until(() => leadersOf(store).size === nodes, 'both to lead again');
+    await store.until(() => leadersOf(store).size === nodes, 'both nodes to lead shards again');
   });
 }
 
-test('a replica that cannot reach the leader of a store without shards catches up from another leader', async () => {
+test('in an unsharded store, a follower that cannot reach the leader catches up after a leadership transfer', async () => {
   await using store = await ShardedStore.open({ seed: 7, nodes: 3, splits: '' });
   const { sim, text } = store;
   const leader = sim.leader();
@@ -64,10 +64,10 @@ test('a replica that cannot reach the leader of a store without shards catches u
   await store.wait(text.put('k', 'x'));
   const commitAt = (id: number): number => sim.process(id).host?.group.node.commit ?? 0;
   const commit = commitAt(leader);
-  await store.until(() => commitAt(follower) >= commit, 'it to have the write', 15_000);
+  await store.until(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
 });
 
-test('a node that dies and comes back, and one that is cut off from all, make nobody else hand over', async () => {
+test('a crashed or fully isolated node does not cause a leadership transfer', async () => {
   await using store = await ShardedStore.open({ seed: 8, nodes: 5, splits: '' });
   const { sim } = store;
   const before = leaderships(store);
@@ -86,7 +86,7 @@ test('a node that dies and comes back, and one that is cut off from all, make no
   assert.deepEqual(leaderships(store), before);
 });
 
-test('the nodes at a cut link still take the replicas of a node that is removed', async () => {
+test('two partially partitioned nodes still receive the replicas of a removed node', async () => {
   await using store = await ShardedStore.open({ seed: 9, nodes: 4 });
   const [a = 0, b = 0, leaver = 0] = store.sim.ids.filter((id) => id !== store.sim.leader());
   cutBetween(store, a, b);
@@ -95,7 +95,7 @@ test('the nodes at a cut link still take the replicas of a node that is removed'
   for (const { nodes } of (await store.query()).shards) assert.equal(nodes.length, 3);
 });
 
-test('a node that has missed a change of members makes no links of the others look broken', async () => {
+test('a node that missed a membership change does not cause a false report of a partial partition', async () => {
   await using store = await ShardedStore.open({ seed: 3, nodes: 5 });
   const { sim } = store;
   await store.pass(2_000);
@@ -108,7 +108,7 @@ test('a node that has missed a change of members makes no links of the others lo
   assert.equal(sim.process(sim.leader()).host?.hasBrokenLink(sim.leader()), false);
 });
 
-test('the third node takes over although its disk was slow a while ago', async () => {
+test('in a partial partition, leadership moves to the third node even if its disk stalled earlier', async () => {
   await using store = await ShardedStore.open({ seed: 10, nodes: 3, splits: '' });
   const { sim, text } = store;
   const a = sim.leader();
@@ -122,10 +122,10 @@ test('the third node takes over although its disk was slow a while ago', async (
   await store.until(() => leadersOf(store).has(c), 'the third node to lead', 15_000);
 });
 
-test('a leader that rests is not deposed behind its back', async () => {
+test('partial partitions never leave a quiesced shard with two leaders', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 4 });
   await store.pass(5_000);
-  // Each misses one other, so none is better off, and none makes way.
+  // Each node loses one link, so no node is better connected and none transfers leadership.
   cutBetween(store, 1, 2);
   cutBetween(store, 3, 4);
   for (let i = 0; i < 20; i++) {
@@ -135,7 +135,7 @@ test('a leader that rests is not deposed behind its back', async () => {
   }
 });
 
-test('a link that comes and goes does not take leaders to and fro', async () => {
+test('a flapping link does not move leadership back and forth', async () => {
   await using store = await ShardedStore.open({ seed: 12, nodes: 3 });
   const flap = async (): Promise<void> => {
     cutBetween(store, 1, 2);
@@ -149,7 +149,7 @@ test('a link that comes and goes does not take leaders to and fro', async () => 
   assert.deepEqual(leaderships(store), before);
 });
 
-test('a hand-over that is refused writes nothing', async () => {
+test('a rejected leadership transfer appends nothing to the log', async () => {
   await using store = await ShardedStore.open({ seed: 13, nodes: 3, splits: '' });
   const { sim } = store;
   await store.wait(store.text.put('k', 'x', { ttlMs: 1e8 }));
@@ -161,7 +161,7 @@ test('a hand-over that is refused writes nothing', async () => {
   assert.equal(lastIndex(), before);
 });
 
-test('a link that keeps breaking counts as cut, and a node that keeps restarting does not', async () => {
+test('a link that breaks repeatedly counts as a partial partition, but a node that restarts repeatedly does not', async () => {
   await using store = await ShardedStore.open({ seed: 14, nodes: 3, splits: '' });
   const { sim } = store;
   const a = sim.leader();

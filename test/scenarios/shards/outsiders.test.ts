@@ -1,4 +1,4 @@
-// Requests for a shard at a node that has no replica of it.
+// Requests that arrive at a node that has no replica of their shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -13,31 +13,31 @@ interface Place {
   readonly outsiders: readonly number[];
 }
 
-/** Of all shards: their nodes, and those that do not have them. */
+/** Returns, for each shard, the nodes that have a replica and the nodes that do not. */
 async function placesIn(store: ShardedStore): Promise<[Place, ...Place[]]> {
   const { shards } = await store.query();
   const [first, ...others] = shards.map(({ id, nodes }) => {
     return { id, nodes, outsiders: store.sim.ids.filter((node) => !nodes.includes(node)) };
   });
   assert.ok(first !== undefined);
-  // A replica that has missed its removal goes only when it has stood for election.
+  // A replica that missed its removal is deleted only after it campaigns.
   const isGone = ({ id, outsiders }: Place): boolean => outsiders.every((node) => !groupAt(store.sim, node, id));
-  await store.until(() => [first, ...others].every(isGone), 'the end of removed replicas');
+  await store.until(() => [first, ...others].every(isGone), 'removed replicas to be deleted');
   return [first, ...others];
 }
 
-test('a node whose queue to another one is full tries again at each tick, and serves all others meanwhile', async () => {
+test('when its queue to a peer is full, a node retries forwarding once per tick and keeps serving other shards', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 4, splits: '369' });
   const { sim, text } = store;
   const [{ id, outsiders }] = await placesIn(store);
   const [outsider = 0] = outsiders;
-  // What is passed on takes 2 s: the network between the two is slow, as far as large frames go.
+  // Large forwarded frames from this node take 2 s to arrive.
   const { hub } = sim;
   hub.weather = (from, _to, frame) => {
     const isSlow = from === outsider && !isRaftFrame(frame) && frame.length > 100_000;
     return { delays: [isSlow ? 2_000 : 0.5], inOrder: !isSlow };
   };
-  // A node in an endless loop ends no test: so it is counted how often the same moment sees a frame refused.
+  // An infinite retry loop would hang the test, so count the rejected sends at each instant of virtual time.
   const transmit = hub.transmit.bind(hub);
   let seen = { at: 0, refusals: 0 };
   let most = 0;
@@ -45,7 +45,7 @@ test('a node whose queue to another one is full tries again at each tick, and se
     const isTaken = transmit(...args);
     if (seen.at !== sim.time.now()) seen = { at: sim.time.now(), refusals: 0 };
     if (!isTaken) most = Math.max(most, ++seen.refusals);
-    if (seen.refusals > 1_000) throw new Error('an endless loop within one tick');
+    if (seen.refusals > 1_000) throw new Error('infinite retry loop within one tick');
     return isTaken;
   };
   const asker = new Asker(sim);
@@ -54,13 +54,13 @@ test('a node whose queue to another one is full tries again at each tick, and se
     asker.send(outsider, of(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
   await store.pass(1_000);
-  assert.ok(most > 0 && most < 100, `${most} attempts to pass on the same writes, in one moment`);
+  assert.ok(most > 0 && most < 100, `${most} rejected forwarding attempts at one instant`);
   await store.wait(text.put('5', 'another shard'));
-  await store.until(() => writes.every((write) => asker.answers.has(write)), 'answers to all', 60_000);
+  await store.until(() => writes.every((write) => asker.answers.has(write)), 'all responses', 60_000);
   assert.deepEqual(new Set(writes.map((write) => asker.answers.get(write)?.kind)), new Set(['written']));
 });
 
-test('a replica that fails answers everything that waits', async () => {
+test('when a node fails, its waiting requests fail with ERAFT_FAILED as not applied', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 4, splits: '369' });
   const { sim } = store;
   const [{ id, nodes, outsiders }] = await placesIn(store);
@@ -68,7 +68,8 @@ test('a replica that fails answers everything that waits', async () => {
   await store.crash(...nodes);
   await store.pass(100);
   const asker = new Asker(sim);
-  const frames = [of(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ what: 'list' })]; // to a shard, and to the first group
+  // One request for a shard, and one for the meta group.
+  const frames = [of(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ what: 'list' })];
   const waiting = frames.map((frame) => asker.send(outsider, frame));
   await store.pass(200);
   sim.process(outsider).host?.fail(new Error('the disk is broken'));
@@ -79,10 +80,10 @@ test('a replica that fails answers everything that waits', async () => {
   }
 });
 
-test('who is asked by mistake names the leader of the shard, not that of another one', async () => {
+test('a non-member that receives a misrouted request names the leader of that shard, not the meta leader', async () => {
   await using store = await ShardedStore.open({ seed: 1, nodes: 5, splits: '369' });
   const { sim } = store;
-  await store.pass(2_000); // until leaders are spread
+  await store.pass(2_000); // Let the leaders spread over the nodes.
   const leaderOf = (group: number): number => sim.process(1).host?.atlas.find(group)?.leader ?? 0;
   const place = (await placesIn(store)).find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(place !== undefined);

@@ -1,4 +1,5 @@
-// MIT 6.824, part 4B, second challenge: what a change does not concern is served meanwhile, and what has arrived is served at once.
+// Challenge 2 of MIT 6.824, lab 4B: shards that a change does not affect stay available, and a shard is served as soon
+// as its own move finishes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
@@ -12,14 +13,14 @@ const goldenError = goldenErrors(assertGolden);
 const o = { timeoutMs: PATIENCE_MS };
 const [LOST, KEPT] = [KEYS.slice(0, 5), KEYS.slice(5)];
 
-/** Nodes 1 to 3 have the first half of the keys, 4 to 6 the second one. Returns the shards. */
+/** Moves the first half of the keys to nodes 1 to 3, and the second half to nodes 4 to 6. Returns the shard ids. */
 async function halves(store: ShardedStore): Promise<readonly number[]> {
   const ids = (await store.query()).shards.map(({ id }) => id);
   for (const [i, id] of ids.entries()) await store.wait(store.cluster.move(id, i < 3 ? [1, 2, 3] : [4, 5, 6]));
   return ids;
 }
 
-test('Challenge2Unaffected: shards that cannot move, as most of their nodes are gone, hold up nobody who uses others', async () => {
+test('Challenge2Unaffected: moves that are blocked by a lost quorum do not delay requests to other shards', async () => {
   await using store = await ShardedStore.open({ seed: 4501, nodes: 7 });
   const ids = await halves(store);
   const [lost, kept] = [new Ledger(store, LOST), new Ledger(store, KEPT)];
@@ -36,7 +37,7 @@ test('Challenge2Unaffected: shards that cannot move, as most of their nodes are 
   await lost.checkAndAppend();
 });
 
-test('Challenge2Partial: of shards that are to move, those whose nodes live arrive and are served, though the others cannot', async () => {
+test('Challenge2Partial: shards with a quorum finish their moves and are served while other moves are blocked', async () => {
   await using store = await ShardedStore.open({ seed: 4502, nodes: 9 });
   const ids = await halves(store);
   const [lost, kept] = [new Ledger(store, LOST), new Ledger(store, KEPT)];
@@ -51,7 +52,7 @@ test('Challenge2Partial: of shards that are to move, those whose nodes live arri
     `${leaders}`,
   );
   const moves = ids.map((id) => store.cluster.move(id, [7, 8, 9], o));
-  await store.wait(Promise.all(moves.slice(3)), 'the shards that can move');
+  await store.wait(Promise.all(moves.slice(3)), 'the shards with a quorum to move');
   await store.crash(4, 5);
   await store.start(1);
   await kept.checkAndAppend();
@@ -59,7 +60,7 @@ test('Challenge2Partial: of shards that are to move, those whose nodes live arri
   await lost.checkAndAppend();
 });
 
-test('without a majority of the voters a node is ready while any shard is led, and errors name the shard that is not', async () => {
+test('without a meta group quorum, a node is ready while any shard has a leader, and errors name the leaderless shard', async () => {
   await using store = await ShardedStore.open({ seed: 4503, nodes: 6 });
   const [first] = await halves(store);
   await store.crash(1, 2, 3);
@@ -81,7 +82,7 @@ test('without a majority of the voters a node is ready while any shard is led, a
   assert.equal(service.isLed, false);
 });
 
-test('calls that wait for a shard without a majority leave room in the client for those to other shards', async () => {
+test('calls that wait for a shard without a quorum leave client queue capacity for other shards', async () => {
   await using store = await ShardedStore.open({ seed: 4504, nodes: 6 });
   await halves(store);
   const client = await store.connect({ queueCommandsMax: 64 });

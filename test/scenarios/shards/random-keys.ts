@@ -7,7 +7,10 @@ type Single = Input & { readonly op: 'get' | 'put' | 'append' };
 const OPTIONS = { timeoutMs: PATIENCE_MS };
 const THINK_MS = 40;
 
-/** Clients that append, now and then put, else get, each time another key: only a search can tell whether what they heard was possible. */
+/**
+ * Runs clients that send appends, gets and occasional puts to random keys, and records their history for the
+ * linearizability checker.
+ */
 export class RandomKeys {
   readonly #store: ShardedStore;
   readonly #history = new HistoryRecorder();
@@ -19,10 +22,10 @@ export class RandomKeys {
     this.#callers = Promise.all(clients.map((client, i) => this.#run(client, i)));
   }
 
-  /** Ends when all are answered. Returns what was asked and heard. */
+  /** Stops the clients, waits for their pending operations, and returns the history. */
   async stop(): Promise<History> {
     this.#isStopped = true;
-    await this.#store.wait(this.#callers, 'an answer to everybody');
+    await this.#store.wait(this.#callers, 'all clients to finish');
     return this.#history.operations();
   }
 

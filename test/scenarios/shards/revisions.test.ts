@@ -1,4 +1,4 @@
-// Each shard counts its own revisions, and callers need not know that.
+// Each shard has its own revision counter, but callers may pass a revision of any shard as `minRevision`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../../support/simulated/frames.js';
@@ -6,7 +6,7 @@ import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { of } from '../../support/simulated/shards.js';
 import { Asker } from '../../support/simulated/simulation.js';
 
-test('a stale read with a revision of a busier shard is answered by every replica, with the latest write', async () => {
+test('a stale read with a minRevision from a busier shard returns the latest write on every replica', async () => {
   await using store = await ShardedStore.open({ seed: 4701, nodes: 3, splits: '5' });
   const quiet = (await store.query()).shards[1]?.id ?? 0;
   let minRevision = 0;

@@ -1,4 +1,5 @@
-// MIT 6.824, part 4B, first challenge: whoever gives a shard away gives its space back.
+// Disk usage of sharded nodes, including challenge 1 of MIT 6.824, lab 4B: a node frees the space of a replica that
+// moves away.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -17,7 +18,7 @@ const OPTIONS = {
   storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
 };
 
-test('Challenge1Delete: however often shards move, the nodes together hold each key three times, and hardly more', async () => {
+test('Challenge1Delete: after repeated moves, the cluster stores about three copies of each key', async () => {
   await using store = await ShardedStore.open({ seed: 4601, nodes: 6, options: OPTIONS });
   const ledger = new Ledger(store, MANY);
   await ledger.append(VALUE_BYTES);
@@ -28,17 +29,17 @@ test('Challenge1Delete: however often shards move, the nodes together hold each 
     [1, 2, 3],
   ]) {
     for (const { id } of shards) await store.wait(store.cluster.move(id, nodes));
-    await store.pass(1_500); // what was given up is deleted in the background
+    await store.pass(1_500); // Removed replicas are deleted in the background.
     const { replicas } = await store.wait(store.client.status());
     const bytes = replicas.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
     const least = COPIES * MANY.length * VALUE_BYTES;
-    assert.ok(bytes > 0.9 * least && bytes < 1.5 * least, `${bytes} bytes instead of ${least}`);
+    assert.ok(bytes > 0.9 * least && bytes < 1.5 * least, `${bytes} bytes stored, expected about ${least}`);
   }
   await ledger.check();
 });
 
 for (const away of [[], [3]]) {
-  test(`the log of a node keeps to its limit though each of its shards is far below it, and rests; away: [${away}]`, async () => {
+  test(`maxLogBytes bounds the total log of a node whose shards are each small and quiesced (crashed nodes: [${away}])`, async () => {
     const maxLogBytes = MiB;
     const limits = { maxLogBytes, trailingLogBytes: 64 * KiB };
     const storage = { segmentBytes: 256 * KiB, frameBytesMax: 64 * KiB, flushLogBytes: 16 * MiB };
@@ -61,12 +62,12 @@ for (const away of [[], [3]]) {
     assert.equal(
       store.sim.node(3).metrics().snapshotsInstalled > 1,
       away.length > 0,
-      'metrics count those of all shards',
+      'metrics must count the snapshots of all shards',
     );
   });
 }
 
-test('a split is refused before the log has no room for another shard', async () => {
+test('a split is rejected when the WAL has no capacity for another shard', async () => {
   const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
   await using store = await ShardedStore.open({
     seed: 4603,

@@ -1,4 +1,5 @@
-// The changes of transactions come back to a shard piece by piece, and in any order. Stale reads show a state that was all the same.
+// A participant receives write sets in chunks, and those of different transactions in any order. Stale reads must still
+// return a state that existed at some point in time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
@@ -6,7 +7,7 @@ import type { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { apart, holdUp, step } from './apart.js';
 
 const STALE = { consistency: 'stale' } as const;
-/** Two of these do not come back in one parcel. */
+/** Two values of this size do not fit in one chunk of a write set. */
 const LARGE = 600_000;
 
 function delayLaterParcels(store: ShardedStore): void {
@@ -15,7 +16,10 @@ function delayLaterParcels(store: ShardedStore): void {
   holdUp(store, [isLater], [300], Number.POSITIVE_INFINITY);
 }
 
-/** The first letters of keys 1 and 3, which are in one shard: by getMany, and by a scan. */
+/**
+ * Returns the first letters of the values of keys 1 and 3, which are in the same shard: once from a stale getMany, and
+ * once from a stale snapshot scan.
+ */
 function look(store: ShardedStore): Promise<string[]> {
   const scan = async (): Promise<string> => {
     let letters = '';
@@ -26,7 +30,7 @@ function look(store: ShardedStore): Promise<string[]> {
   return store.wait(Promise.all([many, scan()]));
 }
 
-test('a stale getMany and a stale snapshot show no half of a transaction', async () => {
+test('a stale getMany or snapshot scan does not show a partially resolved transaction', async () => {
   await using store = await apart(5401);
   delayLaterParcels(store);
   await store.wait(store.text.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE) }))));
@@ -34,7 +38,7 @@ test('a stale getMany and a stale snapshot show no half of a transaction', async
   assert.deepEqual(await look(store), ['nn', 'nn']);
 });
 
-test('nor a transaction without the one that it depends on', async () => {
+test('a stale getMany or snapshot scan does not show a transaction without an earlier one that it depends on', async () => {
   await using store = await apart(5402);
   holdUp(store, [step(COMMAND.return)], [300]);
   await store.wait(store.text.transact([...'17'].map((put) => ({ put, value: 'a' }))));
@@ -45,7 +49,7 @@ test('nor a transaction without the one that it depends on', async () => {
   assert.deepEqual(await look(store), ['ab', 'ab']);
 });
 
-test('a stale get shows no value from the midst of a transaction', async () => {
+test('a stale get does not return an intermediate value of a transaction', async () => {
   await using store = await apart(5403);
   await store.wait(store.text.put('1', 'x'.repeat(LARGE)));
   delayLaterParcels(store);

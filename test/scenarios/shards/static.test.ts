@@ -1,10 +1,10 @@
-// MIT 6.824, part 4B: shards that stay where they are, while nodes are gone.
+// Test from MIT 6.824, lab 4B: shards with a fixed placement, while some nodes are down.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KEYS, PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Ledger } from './ledger.js';
 
-test('StaticShards: without the nodes of half the shards the other half is served, and calls for the lost ones wait', async () => {
+test('StaticShards: when half of the shards lose all their nodes, their calls wait and the other shards are served', async () => {
   await using store = await ShardedStore.open({ seed: 4201, nodes: 6 });
   const { shards } = await store.query();
   for (const [i, { id }] of shards.entries()) {
@@ -19,7 +19,7 @@ test('StaticShards: without the nodes of half the shards the other half is serve
     await store.text.get(key, { timeoutMs: PATIENCE_MS });
     answered.push(key);
   });
-  await store.pass(4_000); // the client may be connected to a node that is gone, which it notices within 3 s
+  await store.pass(4_000); // The client may be connected to a crashed node, which it detects within 3 s.
   assert.deepEqual(answered.sort(), KEYS.slice(0, 5));
   for (const key of KEYS.slice(0, 5)) await store.wait(store.text.put(`${key}+`, 'written meanwhile'));
 

@@ -1,4 +1,5 @@
-// A key stays lent while its home has no majority. That holds up those who name it, and nobody else; and nobody passes them.
+// A key stays locked while the coordinator of its transaction has no quorum. Only calls that use this key may be
+// blocked, and they must keep their order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
@@ -8,7 +9,7 @@ import { apart, HOME, holdUp, OWNER, place, step } from './apart.js';
 
 type Text = ShardedStore['text'];
 
-/** The one that `connect` makes behind the store's own. */
+/** The id of the first client that `connect` creates, after the store's default client. */
 const CLIENT = 2;
 
 const outcomeOf = (call: Promise<unknown>): Promise<string | undefined> =>
@@ -23,7 +24,10 @@ const putAll = (kv: Text, keys: string, value: string, timeoutMs = 5_000) =>
     { timeoutMs },
   );
 
-/** Key 1 is stuck. Key 0 is in its shard, key 3 in another one that is well. */
+/**
+ * Opens a store in which key 1 is locked for a crashed coordinator. Key 0 is in the same shard, and key 3 is in
+ * another, healthy shard.
+ */
 async function stuck(seed: number, knowsSplit = true): Promise<{ store: ShardedStore; kv: Text }> {
   const store = await apart(seed);
   const kv = (await store.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
@@ -45,7 +49,7 @@ async function othersGoOn(store: ShardedStore, kv: Text): Promise<void> {
   }
 }
 
-test('a put to a stuck key whose outcome is unknown holds up no other key, and is not overtaken', async () => {
+test('a put to a locked key with an unknown outcome blocks no other key, and is not overtaken by a later write', async () => {
   const { store, kv } = await stuck(5301);
   await using _ = store;
   const first = outcomeOf(kv.put('1', 'first', { timeoutMs: 1_000 }));
@@ -63,7 +67,7 @@ test('a put to a stuck key whose outcome is unknown holds up no other key, and i
   assert.equal(await store.wait(kv.get('1')), 'first, second');
 });
 
-test('nor does it when its client learns of a split meanwhile', async () => {
+test('a put to a locked key blocks no other key when its client learns of a split while it waits', async () => {
   const { store, kv } = await stuck(11, false);
   await using _ = store;
   await store.wait(kv.status());
@@ -74,7 +78,7 @@ test('nor does it when its client learns of a split meanwhile', async () => {
   await othersGoOn(store, kv);
 });
 
-test('puts to a stuck key that give up soon hold up no other key', async () => {
+test('puts to a locked key that time out block no other key', async () => {
   const { store, kv } = await stuck(5302);
   await using _ = store;
   for (let i = 0; i < 5; i++) {
@@ -84,7 +88,7 @@ test('puts to a stuck key that give up soon hold up no other key', async () => {
   await othersGoOn(store, kv);
 });
 
-test('a deleteRange over a stuck key holds up the keys of its range alone', async () => {
+test('a deleteRange that includes a locked key blocks only the keys in its range', async () => {
   const { store, kv } = await stuck(5303);
   await using _ = store;
   const deleted = kv.deleteRange({ prefix: '1', timeoutMs: 60_000 });
@@ -96,7 +100,7 @@ test('a deleteRange over a stuck key holds up the keys of its range alone', asyn
   assert.deepEqual([await store.wait(kv.get('1')), await store.wait(kv.get('1a'))], [undefined, 'later']);
 });
 
-test('a lock on a stuck key holds up no other key', async () => {
+test('a lock() call on a key that a transaction has locked blocks no other key', async () => {
   const { store, kv } = await stuck(5304);
   await using _ = store;
   void outcomeOf(kv.lock('1'));
@@ -104,7 +108,7 @@ test('a lock on a stuck key holds up no other key', async () => {
   await othersGoOn(store, kv);
 });
 
-test('a transaction whose outcome is unknown does not overwrite a later put of its client', async () => {
+test('a transaction with an unknown outcome does not overwrite a later put from the same client', async () => {
   await using store = await apart(8);
   await store.wait(store.cluster.split('8'));
   await place(store, '9', HOME.nodes);
@@ -113,7 +117,7 @@ test('a transaction whose outcome is unknown does not overwrite a later put of i
   await store.pass(500);
   await store.crash(1, 2);
   await store.pass(4_000);
-  const served = putAll(kv, '78', 'so that the lane is not silent');
+  const served = putAll(kv, '78', 'keeps the cross-shard queue active');
   await store.pass(1);
   const old = outcomeOf(putAll(kv, '19', 'old', 6_000));
   await store.pass(300);

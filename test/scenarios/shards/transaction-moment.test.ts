@@ -1,4 +1,5 @@
-// The record of its home is the moment of a transaction: nothing shows before a majority has it.
+// A cross-shard transaction takes effect at its entry in the coordinator's log. Nothing is visible before that entry is
+// committed.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { stuckLines } from '../../../ts/doctor/splits.js';
@@ -9,7 +10,7 @@ import { apart, HOME, holdUp, noLoans, shardOf, step } from './apart.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-test('a home that cannot commit answers nothing, and its successor does the transaction once', async () => {
+test('a coordinator leader that cannot commit does not respond, and the next leader applies the transaction once', async () => {
   await using store = await apart(5301);
   const { leader } = await shardOf(store, HOME.key);
   for (const node of HOME.nodes) if (node !== leader) store.sim.hub.cut(leader, node);
@@ -21,7 +22,7 @@ test('a home that cannot commit answers nothing, and its successor does the tran
   await noLoans(store);
 });
 
-test('a transaction whose caller has given up does not overwrite what that caller writes next', async () => {
+test('an aborted transaction call does not overwrite a later write from the same client', async () => {
   await using store = await apart(5302);
   holdUp(store, [step(COMMAND.lend)], [300]);
   const both = [...'17'].map((put) => ({ put, value: 'old' }));
@@ -39,7 +40,7 @@ function abortedAfter(store: ShardedStore, ms: number): AbortSignal {
   return abort.signal;
 }
 
-test('a key that is lent to a home without a majority holds up only the calls that name it', async () => {
+test('a key locked for a coordinator without a quorum blocks only the calls that use that key', async () => {
   await using store = await apart(5303);
   const kv = (await store.connect()).as('utf8', 'utf8');
   holdUp(store, [step(COMMAND.return)], []);

@@ -1,4 +1,4 @@
-// The same calls, none of them awaited, do the same on one shard and on many.
+// A sequence of pipelined calls must have the same results on one shard and on several.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Condition, Operation } from '../../../ts/client/key-value.js';
@@ -53,7 +53,7 @@ for (const [seed, before, meanwhile, unreliable] of [
   [5102, '', '52837', false],
   [5103, '5', '28', true],
 ] as const) {
-  test(`transactions among other writes keep their order (seed ${seed}, splits "${before}", then "${meanwhile}")`, async () => {
+  test(`pipelined transactions and writes give the same results as on one shard (seed ${seed}, splits "${before}", then "${meanwhile}")`, async () => {
     await using one = await ShardedStore.open({ seed: seed + 100, nodes: 1, splits: '' });
     await using many = await ShardedStore.open({ seed, nodes: 3, splits: before });
     many.unreliable = unreliable;

@@ -1,4 +1,4 @@
-// Transactions over several shards, with something in the way of each step.
+// Cross-shard transactions, with delays and faults at each step of two-phase commit.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
@@ -20,7 +20,7 @@ const values = (store: ShardedStore, keys: string) =>
 const another = async (store: ShardedStore): Promise<Store> => (await store.connect()).as('utf8', 'utf8');
 const WAY_BACK = [step(COMMAND.return), step(COMMAND.release)];
 
-test('who comes after the answer finds the transaction, although its keys are not back yet', async () => {
+test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
   await using store = await apart(5201);
   const kv = store.text;
   const looks = [
@@ -36,7 +36,7 @@ test('who comes after the answer finds the transaction, although its keys are no
   }
 });
 
-test('all keys get one revision, above those that they had and below those that they get', async () => {
+test('all keys of a transaction get one revision, higher than their earlier revisions and lower than their later ones', async () => {
   await using store = await ShardedStore.open({ seed: 5202, nodes: 3, splits: '5' });
   const kv = store.text;
   const put = async (key: string) => (await kv.put(key, '0')).revision;
@@ -51,22 +51,23 @@ test('all keys get one revision, above those that they had and below those that 
   }
 });
 
-test('a loan that arrives after its owner has recalled it is not used', async () => {
+test('a read set that arrives after its participant requested an abort is not used', async () => {
   await using store = await apart(5203);
   const other = await another(store);
   const held = holdUp(store, [(from, frame) => ANSWER_OF_OWNER(from, frame) && frame.length > 150], [800]);
   const late = count(store.text, '17');
-  await store.until(() => held() > 0, 'the lend');
+  await store.until(() => held() > 0, 'the prepare response');
   await store.wait(Promise.all([late, other.increment('1', 10)]));
   assert.deepEqual(await values(store, '17'), ['11', '1']);
 });
 
-test('a home forgets a loan that its disks have been slow to take', async () => {
+test('a coordinator with slow disks still forgets the finished transaction', async () => {
   await using store = await apart(5230);
   const stall = (is: boolean) => {
     for (const id of HOME.nodes) store.sim.process(id).stalled = is;
   };
-  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY); // a recall would make it look again
+  // Drop abort requests, which would make the coordinator check the transaction again.
+  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY);
   stall(true);
   const slow = count(store.text, '17');
   await store.pass(700);
@@ -75,16 +76,17 @@ test('a home forgets a loan that its disks have been slow to take', async () => 
   await noLoans(store);
 });
 
-test('a loan stays while its home waits for another one', async () => {
+test('a participant stays locked while the coordinator waits for another participant', async () => {
   await using store = await apart(5204);
   await store.wait(store.cluster.split('2'));
   await place(store, '3', OWNER.nodes);
   holdUp(store, [step(COMMAND.lend)], [800]);
-  await store.wait(count(store.text, '137')); // the client has not heard of the split: its home is the same
+  // The client has not learned of the split, but picks the same coordinator.
+  await store.wait(count(store.text, '137'));
   assert.deepEqual(await values(store, '137'), ['1', '1', '1']);
 });
 
-test('late copies of a lend and of its return bring no old value back', async () => {
+test('delayed duplicates of the prepare and resolve steps do not restore an old value', async () => {
   await using store = await apart(5205);
   holdUp(store, [step(COMMAND.lend), step(COMMAND.return)], [0.3, 300], 2);
   await store.wait(count(store.text, '17'));
@@ -94,21 +96,22 @@ test('late copies of a lend and of its return bring no old value back', async ()
   assert.deepEqual(await values(store, '17'), ['later', '1']);
 });
 
-test('keys that a split takes along while they are lent get their changes', async () => {
+test('locked keys that a split moves to a child shard still receive the writes of the transaction', async () => {
   await using store = await apart(5206);
   holdUp(store, WAY_BACK, [], Number.POSITIVE_INFINITY);
   await store.wait(count(store.text, '137'));
   await store.wait(store.cluster.split('2'));
   await place(store, '3', OWNER.nodes);
   await store.pass(2_000);
-  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY); // the home has to find them
+  // Drop abort requests, so that the coordinator must find the moved keys itself.
+  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY);
   await store.pass(3_000);
   holdUp(store, [], []);
   assert.deepEqual(await values(store, '137'), ['1', '1', '1']);
   await noLoans(store);
 });
 
-test('a transaction happens once, and frees its keys, whichever leader dies at whichever step', async () => {
+test('a transaction is applied once and unlocks its keys when either leader crashes at any step', async () => {
   await using store = await apart(5207);
   let done = 0;
   for (const { key } of [HOME, OWNER]) {
@@ -116,7 +119,7 @@ test('a transaction happens once, and frees its keys, whichever leader dies at w
       const { leader } = await shardOf(store, key);
       const held = holdUp(store, [message], [50]);
       const call = count(store.text, '17');
-      await store.until(() => held() > 0, 'the step');
+      await store.until(() => held() > 0, 'the step to be sent');
       await store.crash(leader);
       await store.wait(call);
       await noLoans(store);
@@ -127,7 +130,7 @@ test('a transaction happens once, and frees its keys, whichever leader dies at w
   }
 });
 
-test('new leaders finish what nobody asks for any more', async () => {
+test('after all nodes restart, the new leaders resolve an orphaned transaction', async () => {
   await using store = await apart(5208);
   holdUp(store, WAY_BACK, [], Number.POSITIVE_INFINITY);
   await store.wait(count(store.text, '17'));
@@ -139,7 +142,7 @@ test('new leaders finish what nobody asks for any more', async () => {
   assert.deepEqual(await values(store, '17'), ['1', '1']);
 });
 
-test('a shard without a majority holds up only what needs it', async () => {
+test('a shard without a quorum blocks only the transactions that use it', async () => {
   await using store = await apart(5209);
   await store.wait(store.cluster.split('8'));
   await place(store, '9', HOME.nodes);
@@ -150,7 +153,7 @@ test('a shard without a majority holds up only what needs it', async () => {
   assert.deepEqual(await values(store, '789'), ['1', undefined, '1']);
 });
 
-test('clients that want the same keys from different homes all get on, and so do plain calls', async () => {
+test('conflicting transactions with different coordinators, and single-key calls on their keys, all make progress', async () => {
   await using store = await ShardedStore.open({ seed: 5210, nodes: 3 });
   const calls = [
     ...['02', '204', '8640', '620'].map((keys) => (kv: Store) => count(kv, keys, 500)),
@@ -166,7 +169,7 @@ test('clients that want the same keys from different homes all get on, and so do
   assert.deepEqual(await values(store, '02468'), ['300', '180', '120', '120', '60']);
 });
 
-test('values that fill many records travel there and back', async () => {
+test('a transaction succeeds when its read set and write set span many log entries', async () => {
   await using store = await ShardedStore.open({ seed: 5211, nodes: 1, splits: '6' });
   const [keys, large] = [[...'0123457'], 'x'.repeat(LIMITS.valueBytesMax - 2)];
   for (const key of keys) await store.wait(store.text.put(key, large));
@@ -178,7 +181,7 @@ test('values that fill many records travel there and back', async () => {
   await noLoans(store);
 });
 
-test('no client can lend keys', async () => {
+test('a prepare step sent by a client is rejected', async () => {
   await using store = await ShardedStore.open({ seed: 5212, nodes: 1, splits: '5' });
   const lend = loneCommandFrame(FIRST_SHARD, COMMAND.lend, '1', { value: encodeWishes(['1'], () => true), number: 99 });
   assert.equal(new Asker(store.sim).ask(1, lend).kind, 'error');

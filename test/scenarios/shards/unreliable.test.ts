@@ -1,4 +1,5 @@
-// MIT 6.824, part 4B: nodes join and leave while messages are lost and reordered, and connections of clients break.
+// Tests from MIT 6.824, lab 4B: nodes join and leave while messages are lost and reordered, and client connections
+// break.
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
 import { seededTest, seeds } from '../../support/seeds.js';
@@ -6,11 +7,11 @@ import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store
 import { Ledger } from './ledger.js';
 import { RandomKeys } from './random-keys.js';
 
-const EXACT = 'each append is there once and in order, each read exact';
+const EXACT = 'each append is applied once and in order, and each read returns the current value';
 const o = { timeoutMs: PATIENCE_MS };
 
 for (const seed of seeds(4401)) {
-  const title = 'Unreliable1: between two changes each key is read and written';
+  const title = 'Unreliable1: reads and appends between membership changes, with message loss';
   seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     store.unreliable = true;
@@ -26,7 +27,7 @@ for (const seed of seeds(4401)) {
 }
 
 for (const seed of seeds(4411)) {
-  const title = 'Unreliable2: clients append all the while';
+  const title = 'Unreliable2: appends during membership changes, with message loss';
   seededTest(`${title}: ${EXACT}`, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     store.unreliable = true;
@@ -39,7 +40,7 @@ for (const seed of seeds(4411)) {
 }
 
 for (const seed of seeds(4421)) {
-  const title = 'Unreliable3: ten clients, random keys: linearizable';
+  const title = 'Unreliable3: ten clients on random keys see a linearizable history under membership changes and message loss';
   seededTest(title, seed, async () => {
     await using store = await ShardedStore.open({ seed, nodes: 3 });
     const clients = [store.text];
@@ -49,7 +50,7 @@ for (const seed of seeds(4421)) {
     await change(store);
     store.unreliable = false;
     const history = await callers.stop();
-    assert.ok(history.length > 200, `${history.length} operations: hardly any`);
+    assert.ok(history.length > 200, `only ${history.length} operations completed`);
     const verdict = checkHistory(history);
     assert.ok(verdict.ok, explain(verdict));
   });

@@ -1,13 +1,16 @@
+// Faults of a node's disk.
 import type { DiskFault } from '../../../ts/storage/index.js';
 import type { Replica } from '../replica.js';
 import { type Fault, pickImportant, pickRunning, type Stage, span } from './stage.js';
 
-/** Operations of a disk among which one meets a fault: a frame takes two, a new segment some dozens. */
+/**
+ * A fault hits one of this many upcoming disk operations. A WAL frame takes two operations, and a new segment dozens.
+ */
 const OPERATIONS = 60;
-/** A full disk is felt only when the log needs its next file. */
+/** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
 const FULL_TIMES = 5;
 
-/** One; or several that have it from the same place, often all but the leader's. */
+/** Picks one node, or several whose disks fail together: often all but the leader. */
 function pickDisks(stage: Stage): readonly Replica[] {
   const { chance, replicas } = stage;
   const one = pickImportant(stage);
@@ -28,7 +31,7 @@ export const slowDisk: Fault = (stage) => {
   stage.later(span(stage), () => {
     for (const victim of victims) victim.slowness = 1;
   });
-  return `the disk of ${idsOf(victims)} takes ${slowness} times as long`;
+  return `disk latency is multiplied by ${slowness} on nodes ${idsOf(victims)}`;
 };
 
 export const hungDisk: Fault = (stage) => {
@@ -39,7 +42,7 @@ export const hungDisk: Fault = (stage) => {
   stage.later(ms, () => {
     for (const victim of victims) victim.stalled = false;
   });
-  return `the disk of ${idsOf(victims)} hangs for ${ms.toFixed(0)} ms`;
+  return `the disk hangs for ${ms.toFixed(0)} ms on nodes ${idsOf(victims)}`;
 };
 
 function faultAt(stage: Stage, fault: DiskFault): string | null {
@@ -48,13 +51,13 @@ function faultAt(stage: Stage, fault: DiskFault): string | null {
   const n = 1 + stage.chance.below(OPERATIONS);
   stage.expectFailure(victim, fault);
   victim.storage.failOperation(n, fault);
-  return `operation ${n} of the disk of ${victim.id}: ${fault}`;
+  return `disk operation ${n} from now fails on node ${victim.id}: ${fault}`;
 }
 
 export const failedWrite: Fault = (stage) => faultAt(stage, 'error');
 export const shortWrite: Fault = (stage) => faultAt(stage, 'short');
 
-/** No file grows any more; or one operation finds no space. */
+/** Stops all files from growing for a while, or fails a single operation for lack of space. */
 export const fullDisk: Fault = (stage) => {
   const victim = pickImportant(stage);
   if (victim === null) return null;
@@ -63,7 +66,7 @@ export const fullDisk: Fault = (stage) => {
   stage.expectFailure(victim, 'full');
   victim.limit(1);
   stage.later(ms, () => victim.limit(-1));
-  return `the disk of ${victim.id} is full for ${ms.toFixed(0)} ms`;
+  return `the disk of node ${victim.id} is full for ${ms.toFixed(0)} ms`;
 };
 
 export const powerLoss: Fault = (stage) => faultAt(stage, 'power-loss');
@@ -73,7 +76,7 @@ function pickToLose(stage: Stage, mayLose = (replica: Replica) => stage.atlas.ma
   return sound.length === 0 || stage.chance.chance(0.7) ? null : stage.chance.pick(sound);
 }
 
-/** Its disk comes back with other bits in what it had acknowledged: it must notice. */
+/** Crashes a node and flips bits in log data that it had acknowledged. The node must detect the corruption. */
 export const bitRot: Fault = (stage) => {
   const victim = pickToLose(stage);
   if (victim === null) return null;
@@ -83,10 +86,12 @@ export const bitRot: Fault = (stage) => {
   stage.task(async () => {
     if (victim.rot(seed) === '') stage.atlas.regain(victim);
   });
-  return `the log of ${victim.id} rots`;
+  return `bits flip in the log of node ${victim.id}`;
 };
 
-/** Its machine comes back with another disk: it has forgotten what it promised, and must never promise anything again. */
+/**
+ * Restarts a node with an empty disk. It has lost its votes and entries, so it must never vote or acknowledge again.
+ */
 export const emptiedDisk: Fault = (stage) => {
   const { atlas, chance, options } = stage;
   const isCruel = options.placeEveryMs > 0 && chance.chance(0.3);
@@ -96,10 +101,13 @@ export const emptiedDisk: Fault = (stage) => {
   stage.fell(victim, 'power', span(stage));
   victim.wipe();
   stage.report({ event: 'disk-emptied', lostShards: shards.length });
-  return `the disk of ${victim.id} is another one, and empty${shards.length === 0 ? '' : `; shards ${shards} are lost`}`;
+  return `the disk of node ${victim.id} is wiped${shards.length === 0 ? '' : `; shards ${shards} are lost`}`;
 };
 
-/** Somebody copies its folder while it is down; once all others have met it again, a copy is put back. */
+/**
+ * Works in two steps. First it stops a node and copies its data directory. A later injection restores the copy, once
+ * all peers have recorded a newer incarnation of the node.
+ */
 export const oldFolder: Fault = (stage) => {
   const { atlas, chance } = stage;
   const sound = stage.replicas.filter((replica) => replica.node !== null && atlas.mayLose(replica));
@@ -113,10 +121,10 @@ export const oldFolder: Fault = (stage) => {
   stage.fell(victim, chance.pick(['power', 'process']), span(stage));
   if (old === undefined) {
     stage.task(async () => victim.copyFolder());
-    return `the folder of ${victim.id} is copied`;
+    return `the data directory of node ${victim.id} is copied`;
   }
   atlas.lose(old);
   stage.task(async () => old.putBack());
   stage.report({ event: 'old-copy-restored' });
-  return `the folder of ${old.id} is replaced by an older copy`;
+  return `the data directory of node ${old.id} is rolled back to an older copy`;
 };

@@ -1,4 +1,4 @@
-// What may go wrong. Each fault in a function of its own, by what it is done to.
+// Maps each fault's name to the function that injects it. names.ts describes the faults.
 import {
   bitRot,
   emptiedDisk,

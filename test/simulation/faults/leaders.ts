@@ -1,11 +1,11 @@
-// What is done to leaders as such: most of what a protocol can get wrong, it gets wrong when one follows another.
+// Faults that target leaders, because most protocol bugs appear during a change of leader.
 import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { Replica } from '../replica.js';
 import { cutWays, mendWays, others, splitClients, type Way } from './network.js';
 import { type Fault, type Stage, span } from './stage.js';
 
-/** Election timeouts without a leader after which the one that was to be overthrown next is not waited for any more. */
+/** How many election timeouts to wait for the next leader before a series of isolations ends. */
 const ELECTIONS_AWAITED = 10;
 const LOOK_MS = 1;
 const ROUNDS_MAX = 5;
@@ -14,7 +14,7 @@ function bothWays(stage: Stage, id: number): Way[] {
   return others(stage, id).flatMap((other) => [[id, other] as const, [other, id] as const]);
 }
 
-/** The first group, or any shard. */
+/** Picks a random group: the meta group or a shard. */
 function someGroup({ replicas, chance }: Stage): number {
   const groups = new Set(replicas.flatMap(({ host }) => host?.groups.map(({ id }) => id) ?? []));
   return groups.size > 1 ? chance.pick([...groups]) : DEFAULT_GROUP;
@@ -24,7 +24,7 @@ function raftOf(replica: Replica | null, group: number): RaftNode | null {
   return replica?.holdings.find(group)?.raft ?? null;
 }
 
-/** Who leads the newest term, followed by others or not. */
+/** Returns the running leader with the highest term, even if no quorum follows it. */
 function newestLeader(stage: Stage, group: number): Replica | null {
   let newest: Replica | null = null;
   for (const replica of stage.replicas) {
@@ -36,8 +36,9 @@ function newestLeader(stage: Stage, group: number): Replica | null {
 }
 
 /**
- * One leader after the other is cut off with some of the clients, at once or soon after it was elected, and comes back when the
- * next one goes: each has entries that nobody else has, and logs part and meet again (Raft's figure 8).
+ * Isolates one leader after another, together with some clients, at or shortly after its election. Each one is
+ * reconnected when its successor is isolated. The leaders thus have entries that no other replica has, and the logs
+ * diverge as in figure 8 of the Raft paper.
  */
 export const overthrow: Fault = (stage) => {
   const group = someGroup(stage);
@@ -46,17 +47,17 @@ export const overthrow: Fault = (stage) => {
   const { chance, options } = stage;
   const rounds = 2 + chance.below(ROUNDS_MAX - 1);
   next(stage, { group, rounds, until: deadline(stage), after: 0, mend: () => undefined });
-  return `${rounds} leaders of group ${group} are overthrown, ${first.id} first (elections take ${options.electionTimeoutMs} ms)`;
+  return `${rounds} successive leaders of group ${group} are isolated, starting with node ${first.id} (election timeout ${options.electionTimeoutMs} ms)`;
 };
 
 interface Revolution {
   readonly group: number;
   readonly rounds: number;
-  /** How long the next leader is waited for; ms of virtual time. */
+  /** The virtual time at which to stop waiting for the next leader, in ms. */
   readonly until: number;
-  /** The term of the last one. */
+  /** The term of the previously isolated leader. */
   readonly after: number;
-  /** Lets the last one come back. */
+  /** Reconnects the previously isolated leader. */
   readonly mend: () => void;
 }
 
@@ -67,7 +68,7 @@ function next(stage: Stage, revolution: Revolution): void {
   const term = raftOf(leader, group)?.term ?? 0;
   if (rounds === 0 || stage.now() > until) mend();
   else if (leader === null || term <= after) {
-    // Looked for so often that one can be met before anybody has heard of it.
+    // Poll often enough to catch a new leader before its followers learn of it.
     stage.later(LOOK_MS + options.latencyMs, () => next(stage, revolution));
   } else {
     const reign = options.electionTimeoutMs * chance.pick([0, 0, 0.1, 0.5, 1.5]) * chance.next();
@@ -94,7 +95,7 @@ function deadline(stage: Stage): number {
   return stage.now() + ELECTIONS_AWAITED * stage.options.electionTimeoutMs;
 }
 
-/** Comes back with much to do. */
+/** Slows the node's disk for a while, so that it catches up slowly. */
 function slow(stage: Stage, replica: Replica): void {
   replica.slowness = stage.chance.pick([5, 20, 100]);
   stage.later(span(stage), () => {
@@ -102,7 +103,7 @@ function slow(stage: Stage, replica: Replica): void {
   });
 }
 
-/** What is told to the leader arrives late, perhaps after others have elected another one; then nobody hears it any more. */
+/** Delays all messages to the leader, possibly past the next election, and then drops all messages from it. */
 export const strand: Fault = (stage) => {
   const leader = newestLeader(stage, someGroup(stage));
   if (leader === null || stage.replicas.length < 2) return null;
@@ -119,10 +120,10 @@ export const strand: Fault = (stage) => {
     mendWays(stage, ways);
     clients();
   });
-  return `${leader.id} hears all ${late.toFixed(0)} ms late, and is not heard`;
+  return `leader ${leader.id} receives messages ${late.toFixed(0)} ms late, and its own are dropped`;
 };
 
-/** A leader has another one lead, as if it were to be stopped; now and then it fails, or is cut off, in the middle of that. */
+/** Starts a leadership transfer, and sometimes crashes the leader or isolates one of the two nodes during it. */
 export const handOver: Fault = (stage) => {
   const leader = newestLeader(stage, DEFAULT_GROUP);
   if (leader?.raft?.handOver() !== true) return null;
@@ -137,5 +138,5 @@ export const handOver: Fault = (stage) => {
     stage.later(soon, () => cutWays(stage, ways));
     stage.later(soon + span(stage), () => mendWays(stage, ways));
   }
-  return `${leader.id} hands over to ${to}`;
+  return `node ${leader.id} transfers leadership to node ${to}`;
 };

@@ -1,38 +1,38 @@
-/** Everything that may go wrong in a run. Weather (loss, copies, another order, slow clocks) is an option of the run besides. */
+/** The faults from which a run draws. Packet loss, duplication, reordering and clock drift are separate run options. */
 export const FAULTS = [
-  'crash', // one replica, or several, or all: the power fails
-  'ambush', // one replica, in the middle of something
-  'relive', // a follower that forwards is started anew, and forwards again before the leader has answered
-  'outrun', // one is away, while the others cut their logs
-  'cut', // one way between two replicas
-  'isolate', // the leader, or another one, from everybody
-  'halves', // the replicas fall into two groups
-  'clog', // one way takes much longer
-  'overthrow', // one leader after the other is isolated, just elected or a while later, and comes back for the next one
-  'strand', // the leader hears everything late, and nobody hears it
-  'hand-over', // a leader has another one lead, and something else may happen meanwhile
-  'flip', // single bits change in what one replica sends to another
-  'reset', // a connection between two replicas breaks
-  'client-cut', // clients do not reach a replica
-  'client-reset', // the connections of a client break
-  'pause', // a process stands still, longer than an election takes
-  'jump', // a clock jumps ahead
+  'crash', // one, several or all nodes lose power or are stopped
+  'ambush', // a node loses power while it campaigns or installs a snapshot
+  'relive', // a forwarding follower restarts and forwards again before the leader has responded
+  'outrun', // a node is down while the others compact their logs
+  'cut', // one direction of a link between two nodes is partitioned
+  'isolate', // one node, often the leader, is partitioned from all others
+  'halves', // the nodes are partitioned into two sets
+  'clog', // one direction of a link is delayed
+  'overthrow', // successive leaders are isolated soon after their election
+  'strand', // messages to the leader are delayed, and messages from it are dropped
+  'hand-over', // a leadership transfer, possibly interrupted by a crash or a partition
+  'flip', // single bits flip in the frames from one node to another
+  'reset', // a connection between two nodes breaks
+  'client-cut', // clients are partitioned from a node
+  'client-reset', // a client's connections break
+  'pause', // a process is paused, often for longer than an election timeout
+  'jump', // a clock jumps forward
   'slow-disk',
   'hung-disk',
-  'failed-write', // an operation of the disk fails, and with it the replica, which is started anew
+  'failed-write', // a disk operation fails, which stops the node until it is restarted
   'short-write',
   'full-disk',
-  'store-write', // a write into the store is refused, a few times or until the replica gives up
+  'store-write', // store writes fail a few times, or until the node stops
   'store-flush',
-  'bit-rot', // in what one replica has acknowledged: it is lost until the others have given it everything back
-  'old-folder', // a copy of one replica's folder is made, and put back later: lost until it has been given everything back
-  'power-loss', // in the middle of an operation of the disk
-  'emptied-disk', // another disk in its place: this replica is lost
+  'bit-rot', // bits flip in a node's acknowledged log data, which then needs log repair
+  'old-folder', // a data directory is copied and later rolled back to the copy, which then needs log repair
+  'power-loss', // the power fails in the middle of a disk operation
+  'emptied-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
 ] as const;
 
-/** What runs have only when it is asked for (`--set faults=…`): it is not chance that does these. */
+/** Deliberate attacks, which are never drawn. Enable them with `--set faults=…`. */
 export const ASKED_FAULTS = [
-  'guess', // somebody guesses the id of a client's session, and writes into it
+  'guess', // an attacker guesses a client's session id and writes into the session
 ] as const;
 
 export type FaultName = (typeof FAULTS)[number] | (typeof ASKED_FAULTS)[number];

@@ -1,9 +1,10 @@
+// Faults of the network between nodes, and between clients and nodes.
 import { type Fault, pickImportant, pickRunning, type Stage, span } from './stage.js';
 
-/** A cut that lasts so long breaks the connection, as its silence would. */
+/** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
 const SILENCE_MS = 2_000;
 
-/** From one replica to another. */
+/** A directed link: the ids of the sending and the receiving node. */
 export type Way = readonly [number, number];
 
 export function cutWays(stage: Stage, ways: readonly Way[]): void {
@@ -29,10 +30,9 @@ export function others(stage: Stage, id: number): number[] {
 }
 
 /**
- * The network falls apart for clients as well: each finds itself on the side of these replicas, or on the other one. Or for none
- * of them, every other time.
+ * With probability 0.5, extends a partition to the clients: each one reaches either the nodes in `side` or the others.
  *
- * @returns what puts them together again
+ * @returns A function that heals the clients' partition.
  */
 export function splitClients(stage: Stage, here: readonly number[]): () => void {
   if (stage.chance.chance(0.5)) return () => undefined;
@@ -50,10 +50,10 @@ export const cut: Fault = (stage) => {
   if (rest.length === 0) return null;
   const to = stage.chance.pick(rest);
   cutFor(stage, [[from, to]], span(stage));
-  return `${from} does not reach ${to}`;
+  return `node ${from} cannot reach node ${to}`;
 };
 
-/** Both ways; or nothing reaches it; or it reaches nobody. */
+/** Drops a node's inbound messages, its outbound messages, or both. */
 export const isolate: Fault = (stage) => {
   const victim = pickImportant(stage);
   const rest = victim === null ? [] : others(stage, victim.id);
@@ -62,7 +62,7 @@ export const isolate: Fault = (stage) => {
   const out = rest.map((id) => [victim.id, id] as const);
   const back = rest.map((id) => [id, victim.id] as const);
   cutFor(stage, how === 'both' ? [...out, ...back] : how === 'out' ? out : back, span(stage));
-  return `${victim.id} is isolated, ${how}`;
+  return `node ${victim.id} is isolated (direction: ${how})`;
 };
 
 export const halves: Fault = (stage) => {
@@ -76,7 +76,7 @@ export const halves: Fault = (stage) => {
   const ms = span(stage);
   cutFor(stage, ways, ms);
   stage.later(ms, splitClients(stage, here));
-  return `${here} are cut off from ${ids}${oneWay ? ', one way' : ''}`;
+  return `nodes ${here} are partitioned from nodes ${ids}${oneWay ? ', one way' : ''}`;
 };
 
 export const clog: Fault = (stage) => {
@@ -87,7 +87,7 @@ export const clog: Fault = (stage) => {
   const ms = stage.chance.exponential(stage.options.electionTimeoutMs);
   stage.weather.clog(from, to, ms);
   stage.later(span(stage), () => stage.weather.unclog(from, to));
-  return `${from} to ${to} takes ${ms.toFixed(0)} ms more`;
+  return `the link from node ${from} to node ${to} is delayed by ${ms.toFixed(0)} ms`;
 };
 
 export const reset: Fault = (stage) => {
@@ -96,10 +96,10 @@ export const reset: Fault = (stage) => {
   if (victim === null || rest.length === 0) return null;
   const other = stage.chance.pick(rest);
   victim.endpoint?.disconnect(other);
-  return `the connection of ${victim.id} and ${other} breaks`;
+  return `the connection between nodes ${victim.id} and ${other} breaks`;
 };
 
-/** As bad memory in a switch does it, whose own checksum is made afterwards. */
+/** Flips bits in frames, like faulty memory in a switch that recomputes the link checksum afterwards. */
 export const flip: Fault = (stage) => {
   const from = stage.chance.pick(stage.cluster.ids);
   const rest = others(stage, from);
@@ -107,7 +107,7 @@ export const flip: Fault = (stage) => {
   const to = stage.chance.pick(rest);
   const frames = 1 + stage.chance.below(5);
   stage.weather.flip(from, to, frames);
-  return `one bit changes in each of ${frames} frames from ${from} to ${to}`;
+  return `one bit flips in each of ${frames} frames from node ${from} to node ${to}`;
 };
 
 export const clientCut: Fault = (stage) => {
@@ -115,7 +115,7 @@ export const clientCut: Fault = (stage) => {
   const clients = stage.chance.chance(0.5) ? stage.clientIds : stage.chance.subset(stage.clientIds, 0.5);
   stage.clients.cut(victim.id, clients);
   stage.later(span(stage), () => stage.clients.mend(victim.id));
-  return `clients ${clients} do not reach ${victim.id}`;
+  return `clients ${clients} cannot reach node ${victim.id}`;
 };
 
 export const clientReset: Fault = (stage) => {

@@ -1,9 +1,10 @@
+// Faults of a node's process: crashes, pauses and clock jumps.
 import { EraftError } from '../../../ts/base/errors.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { Replica } from '../replica.js';
 import { type Fault, pickImportant, pickRunning, span } from './stage.js';
 
-/** One; now and then several at once, or all; and now and then once more, when they have hardly begun again. */
+/** Crashes one node, or sometimes several or all. Sometimes crashes them again just after they restart. */
 export const crash: Fault = (stage) => {
   const first = pickImportant(stage);
   if (first === null) return null;
@@ -19,12 +20,12 @@ export const crash: Fault = (stage) => {
     if (again)
       stage.later(ms + c.exponential(5 * stage.options.diskMs), () => stage.fell(victim, 'power', span(stage)));
   }
-  return `${victims.map(({ id }) => id)} crash, ${how}${again ? ', and again while they start' : ''}`;
+  return `nodes ${victims.map(({ id }) => id)} go down (mode: ${how})${again ? ', and crash again during startup' : ''}`;
 };
 
 /**
- * One is away, while the others are started anew, as in an upgrade, go on, make snapshots and cut their logs: these begin behind
- * what the one that was away needs next.
+ * Keeps one node down while the others restart, as in an upgrade, and compact their logs. The entries that the node
+ * needs next are then gone, so it needs a snapshot.
  */
 export const outrun: Fault = (stage) => {
   const { chance, options } = stage;
@@ -38,10 +39,10 @@ export const outrun: Fault = (stage) => {
     stage.later(gone, () => stage.fell(replica, 'process', chance.exponential(options.electionTimeoutMs * 0.1)));
     for (const share of [0.6, 0.8, 1]) stage.later(away * share, () => compact(replica));
   }
-  return `${victim.id} is away for ${away.toFixed(0)} ms, and the others go on without it, started anew`;
+  return `node ${victim.id} is down for ${away.toFixed(0)} ms while the others restart and compact their logs`;
 };
 
-/** As `eraft snapshot` asks it to. */
+/** Takes a snapshot and compacts the log, as `eraft snapshot` does. */
 function compact(replica: Replica): void {
   if (!replica.running) return;
   replica.node?.service.snapshots.compact().catch((error: unknown) => {
@@ -51,7 +52,7 @@ function compact(replica: Replica): void {
 
 const AMBUSH_MS = 2_000;
 
-/** Waits for a replica that is in the middle of something that takes its disk several steps: there its power fails. */
+/** Waits for a node to start an activity that takes several disk operations, and cuts its power during it. */
 export const ambush: Fault = (stage) => {
   const { diskMs } = stage.options;
   const end = stage.now() + AMBUSH_MS;
@@ -62,7 +63,7 @@ export const ambush: Fault = (stage) => {
     } else if (stage.now() < end) stage.later(2 * diskMs + 0.5, look);
   };
   look();
-  return 'the power fails for whoever installs a snapshot or stands for election next';
+  return 'the next node that installs a snapshot or campaigns loses power';
 };
 
 function isBusy(raft: RaftNode | null): boolean {
@@ -78,12 +79,12 @@ export const pause: Fault = (stage) => {
   stage.later(ms, () => {
     if (victim.clock === clock) victim.resume();
   });
-  return `${victim.id} stands still for ${ms.toFixed(0)} ms`;
+  return `node ${victim.id} is paused for ${ms.toFixed(0)} ms`;
 };
 
 export const jump: Fault = (stage) => {
   const victim = pickRunning(stage);
   const ms = stage.chance.exponential(stage.options.electionTimeoutMs * 3);
   victim?.clock?.jump(ms);
-  return victim === null ? null : `the clock of ${victim.id} jumps by ${ms.toFixed(0)} ms`;
+  return victim === null ? null : `the clock of node ${victim.id} jumps by ${ms.toFixed(0)} ms`;
 };

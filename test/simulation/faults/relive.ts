@@ -3,8 +3,9 @@ import { type Fault, span } from './stage.js';
 const LIVES_MAX = 5;
 
 /**
- * No client reaches the leader, so the others forward; and one of them is started anew time and again, each time so early that it
- * has forwarded little. The leader hears the rest late, so it answers late: often a process that is gone, when the next one waits.
+ * Partitions all clients from the leader, so that the followers forward, and restarts one follower repeatedly after it
+ * has forwarded only a few requests. The other followers' acknowledgements are delayed, so the leader responds late. A
+ * response to one process then often arrives while the next process waits for its own responses.
  */
 export const relive: Fault = (stage) => {
   const { chance, options, weather } = stage;
@@ -28,5 +29,5 @@ export const relive: Fault = (stage) => {
     stage.clients.mend(leader);
     for (const { id } of rest) weather.unclog(id, leader);
   });
-  return `${victim.id} is started anew ${lives} times, and forwards to ${leader} each time`;
+  return `node ${victim.id} restarts ${lives} times while it forwards to node ${leader}`;
 };

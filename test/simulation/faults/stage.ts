@@ -14,7 +14,7 @@ export interface RunEvent {
   readonly [field: string]: unknown;
 }
 
-/** What faults play on. */
+/** The view of a running simulation that faults and simulated operators use. */
 export interface Stage {
   readonly options: RunOptions;
   readonly chance: Chance;
@@ -24,23 +24,25 @@ export interface Stage {
   readonly clients: ClientNetwork;
   readonly clientIds: readonly number[];
   readonly atlas: Atlas;
-  /** Virtual; ms. */
+  /** Returns the virtual time in ms. */
   now(): number;
   later(ms: number, run: () => void): void;
-  /** Done before time goes on. */
+  /** Queues an asynchronous task, which completes before virtual time advances. */
   task(run: () => Promise<void>): void;
-  /** Ends the process of this replica, as `how` says, and has it started again after `ms`. */
+  /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
   fell(replica: Replica, how: 'power' | 'process', ms: number): void;
-  /** From now on this replica may fail by itself, or fail to open: its disk was told to. */
+  /** Records an injected disk fault, so that a resulting failure of the node or of its startup is not a violation. */
   expectFailure(replica: Replica, trouble: Trouble): void;
   /** Passes the event to the test that observes this run, if there is one. */
   report(event: RunEvent): void;
 }
 
-/** Begins, and sees to its own end. Returns what it did; null: there was nothing to do it to. */
+/**
+ * Injects a fault and schedules its end. Returns a description for the trace, or null if there was no suitable target.
+ */
 export type Fault = (stage: Stage) => string | null;
 
-/** How long a fault lasts: often shorter than an election, at times much longer. */
+/** Draws a fault's duration in ms. It is often shorter than an election timeout, and sometimes much longer. */
 export function span(stage: Stage): number {
   const { chance, options } = stage;
   return chance.exponential(options.electionTimeoutMs * chance.pick([0.3, 2, 6]));
@@ -51,7 +53,7 @@ export function pickRunning(stage: Stage): Replica | null {
   return running.length === 0 ? null : stage.chance.pick(running);
 }
 
-/** The leader, more often than chance would have it. */
+/** Picks the leader with probability 0.5, and otherwise a random running node. */
 export function pickImportant(stage: Stage): Replica | null {
   const leader = stage.cluster.leader();
   if (leader !== 0 && stage.chance.chance(0.5)) return stage.cluster.process(leader);

@@ -1,6 +1,9 @@
 import { type Fault, pickImportant, type Stage, span } from './stage.js';
 
-/** A write into the store is tried again some times: fewer refusals than that pass unseen, more end the replica. */
+/**
+ * The engine retries a failed store write several times. The small counts are hidden by that; the large one stops the
+ * node.
+ */
 const REFUSALS = [1, 3, 1_000] as const;
 
 function refuse(stage: Stage, writes: number, flushes: number): string | null {
@@ -12,7 +15,7 @@ function refuse(stage: Stage, writes: number, flushes: number): string | null {
   stage.later(span(stage), () => {
     if (victim.memory === memory) victim.failStore(0, 0);
   });
-  return `the store of ${victim.id} refuses ${writes} writes and ${flushes} flushes`;
+  return `the store of node ${victim.id} fails the next ${writes} writes and ${flushes} flushes`;
 }
 
 export const failedStoreWrite: Fault = (stage) => refuse(stage, stage.chance.pick(REFUSALS), 0);

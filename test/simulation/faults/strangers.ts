@@ -4,7 +4,10 @@ import type { Fault } from './stage.js';
 
 const NOBODY = { alive: true, reply: () => undefined };
 
-/** Takes the next place in the session that was used last, before its client does: its id is a revision, and easily guessed. */
+/**
+ * Sends a write with the next sequence number of the most recently used session, but without that session's secret. A
+ * session id is a revision, so it is easy to guess.
+ */
 export const guess: Fault = (stage) => {
   const leader = stage.cluster.leader();
   const batch = stage.clients.lastBatch;
@@ -13,5 +16,5 @@ export const guess: Fault = (stage) => {
   const frame = putFrame([{ key: 'stranger', value: 'was here' }]);
   stampSession(frame, { id: batch.session, secret: SECRET }, batch.sequence + 1, batch.sequence);
   clock?.poll(() => node?.service.handle(frame, NOBODY));
-  return `a stranger writes into session ${batch.session}`;
+  return `an attacker writes into session ${batch.session}`;
 };

@@ -2,13 +2,14 @@ import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * An answer reaches only the connection that asked, and only once: whoever waits under the same number would take it for its own.
+ * A response is sent only once, and only on the connection of its request. Otherwise a client that waits with the same
+ * request id would accept it as its own.
  *
  * Source: docs/protocol.md, "Frames".
  */
 export class AnsweredAsAsked implements Invariant {
   readonly #world: Pick<World, 'fail'>;
-  readonly #open = new WeakMap<object, Set<number>>(); // by connection
+  readonly #open = new WeakMap<object, Set<number>>(); // request ids, by connection
 
   constructor(world: Pick<World, 'fail'>) {
     this.#world = world;
@@ -23,11 +24,11 @@ export class AnsweredAsAsked implements Invariant {
 
   answered(connection: object, frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
-    if (kind === FRAME.leader || request === 0) return; // told, not asked for
+    if (kind === FRAME.leader || request === 0) return; // a notification, not a response
     if (this.#open.get(connection)?.delete(request) === true) return;
     this.#world.fail(
       'AnsweredAsAsked',
-      `a client is answered ${request} (frame of kind ${kind}), which it did not ask on this connection`,
+      `a client receives a response to request ${request} (frame kind ${kind}), which is not pending on this connection`,
     );
   }
 }

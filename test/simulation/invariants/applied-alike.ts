@@ -2,8 +2,8 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * Two replicas that have applied as much have the same state: data, sessions, their results, revision. A restarted one has what
- * it had when it had applied as much.
+ * Replicas with the same applied index have the same state: data, sessions, cached results and revision. This also
+ * holds across restarts.
  *
  * Source: Schneider 1990, state machine replication; openraft `state_machine_safety`, dragonboat's "SMs in sync".
  */
@@ -15,12 +15,12 @@ export class AppliedAlike implements Invariant {
     this.#world = world;
   }
 
-  looked({ id, group, node: { storage }, raft }: Holding): void {
-    if (storage === null || raft?.installing) return; // part of a state is none
+  deepCheck({ id, group, node: { storage }, raft }: Holding): void {
+    if (storage === null || raft?.installing) return; // the state is incomplete during an install
     const { applied, digest } = storage.digest(group);
     const known = this.#states.get(applied);
     if (known === undefined) this.#states.set(applied, { id, digest });
     else if (known.digest !== digest)
-      this.#world.fail('AppliedAlike', `replicas ${known.id} and ${id} differ, with entries up to ${applied} applied`);
+      this.#world.fail('AppliedAlike', `replicas ${known.id} and ${id} have different states at applied index ${applied}`);
   }
 }

@@ -3,19 +3,18 @@ import type { Head } from '../disk-image.js';
 import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
-/** Configurations that replicas may differ by. */
+/** How many of the most recent configurations may define the quorum. */
 const CONFS_MAX = 8;
 
 /**
- * When a replica first holds an entry to be committed, the disks of a majority hold it; and it stays the entry of its index
- * for ever, whoever commits it.
+ * When an entry is first committed, it is durable on a quorum. No replica ever commits a different entry at its index.
  *
- * Source: Ongaro & Ousterhout 2014, §5.3 and §5.4; Ongaro 2014, §10.2.1 for the disks; openraft `committed_on_quorum`,
- * `committed_immutable`.
+ * Source: Ongaro & Ousterhout 2014, §5.3 and §5.4; Ongaro 2014, §10.2.1 for durability; openraft `committed_on_quorum`,
+ *         `committed_immutable`.
  */
 export class CommittedOnQuorum implements Invariant {
   readonly #world: World;
-  readonly #seen = new WeakMap<object, number>(); // by process: how far its commits were looked at
+  readonly #seen = new WeakMap<object, number>(); // the highest checked commit index, by Raft core
 
   readonly #confs: Configuration[] = [];
 
@@ -23,15 +22,15 @@ export class CommittedOnQuorum implements Invariant {
     this.#world = world;
   }
 
-  stepped(holding: Holding): void {
+  afterEvent(holding: Holding): void {
     const { raft } = holding;
     if (raft === null) return;
     let seen = this.#seen.get(raft) ?? 0;
     if (raft.commit <= seen) return;
     while (seen < raft.commit) {
       const entry = holding.image.log[seen];
-      const term = raft.termAt(seen + 1); // 0: cut off in front, hence written
-      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // it will be handed to the disk in this turn
+      const term = raft.termAt(seen + 1); // 0 if compacted, and hence already written
+      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // it is submitted later in this turn
       this.#check(holding, entry);
       seen++;
     }
@@ -44,12 +43,12 @@ export class CommittedOnQuorum implements Invariant {
     const known = committed[index - 1];
     if (known === undefined) this.#checkNew(holding, entry);
     else if (known.term !== term || known.crc !== crc) {
-      const told = `${holding.id} commits ${term}/${index}, where ${known.term}/${index} was committed`;
+      const told = `replica ${holding.id} commits entry ${index} of term ${term}, but a different entry of term ${known.term} was committed there`;
       this.#world.fail('CommittedImmutable', told);
     }
   }
 
-  /** By the configuration of whoever commits it, or by one that was in force lately: it may have been followed meanwhile. */
+  /** Also accepts a quorum of a recent configuration, because the configuration may have changed since the commit. */
   #isEnough({ raft }: Holding, holders: readonly number[]): boolean {
     const conf = raft?.conf;
     if (conf !== undefined && conf !== this.#confs.at(-1)) this.#confs.push(conf);
@@ -59,13 +58,13 @@ export class CommittedOnQuorum implements Invariant {
   #checkNew(holding: Holding, entry: Head): void {
     const { holdings } = this.#world;
     const { index, term } = entry;
-    // A disk that is lost after it was counted counts: whoever is elected has the votes of a majority, and all of those are
-    // sound, so that one of them holds the entry as long as a minority is lost.
+    // A disk that was lost after its acknowledgement still counts. A leader needs the votes of a quorum of intact
+    // replicas, and one of those has the entry as long as only a minority of disks is lost.
     const holds = ({ image, lost }: Holding): boolean => image.holds(index, term) || lost?.holds(index, term) === true;
     const holders = holdings.filter(holds).map(({ id }) => id);
     if (!this.#isEnough(holding, holders)) {
-      const where = holders.length === 0 ? 'nobody' : holders.join(', ');
-      this.#world.fail('CommittedOnQuorum', `${holding.id} commits ${term}/${index}, on the disks of ${where}`);
+      const where = holders.length === 0 ? 'no replica' : holders.join(', ');
+      this.#world.fail('CommittedOnQuorum', `replica ${holding.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${where}`);
     }
     this.#world.commit(entry);
   }

@@ -2,9 +2,10 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * What the engine calls durable is what completed syncs have saved: a crash now leaves it.
+ * Everything that the storage engine reports as durable has been synced, so it would survive a crash now.
  *
- * Source: rule 3 of docs/design-safety.md; etcd-io/raft 437bcb8, etcd#14370 for what goes wrong.
+ * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft 437bcb8 and
+ *         etcd#14370.
  */
 export class DurableAsTold implements Invariant {
   readonly #world: World;
@@ -13,10 +14,10 @@ export class DurableAsTold implements Invariant {
     this.#world = world;
   }
 
-  looked({ id, group, node: { storage }, image }: Holding): void {
+  deepCheck({ id, group, node: { storage }, image }: Holding): void {
     if (storage === null) return;
     const { term, vote, last, lastTerm } = storage.durable(group);
     const wrong = image.differs(term, vote, last, lastTerm);
-    if (wrong !== '') this.#world.fail('DurableAsTold', `the disk of ${id}, after a crash now: ${wrong}`);
+    if (wrong !== '') this.#world.fail('DurableAsTold', `if replica ${id} crashed now: ${wrong}`);
   }
 }

@@ -3,10 +3,10 @@ import { described, hex } from '../scope.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * Every replica takes its group for the owner of those keys that the committed splits have left to it: as each split gives what one
- * group loses to one other, no two groups ever serve a key, and none is without a group.
+ * Each replica's key range is the one that follows from the committed splits. A split moves keys from one group to
+ * exactly one other, so every key is served by exactly one group.
  *
- * Source: native/core/src/store/split.rs; cockroachdb/cockroach#2944, tikv/tikv#5852 for what goes wrong.
+ * Source: native/core/src/store/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
  */
 export class EachKeyOnce implements Invariant {
   readonly #world: World;
@@ -15,13 +15,13 @@ export class EachKeyOnce implements Invariant {
     this.#world = world;
   }
 
-  looked({ id, group, raft, node: { storage } }: Holding): void {
+  deepCheck({ id, group, raft, node: { storage } }: Holding): void {
     const place = storage?.machine.place(group) ?? null;
     if (storage === null || place === null || raft?.installing) return;
     const applied = storage.machine.applied(group);
     const there = described({ start: hex(place.start), end: hex(place.end), system: place.system });
     const wanted = described(this.#world.scopeAt(applied));
     if (there === wanted) return;
-    this.#world.fail('EachKeyOnce', `${id} has ${there} with entries up to ${applied} applied, and not ${wanted}`);
+    this.#world.fail('EachKeyOnce', `replica ${id} has ${there} at applied index ${applied}; expected ${wanted}`);
   }
 }

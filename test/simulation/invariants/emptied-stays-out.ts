@@ -3,9 +3,9 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * A replica whose disk was exchanged for an empty one takes no part any more: it has forgotten votes and acknowledgements.
+ * A node whose disk was wiped sends no Raft messages, because it has lost its votes and acknowledged entries.
  *
- * Source: ts/host/members/membership.ts; RethinkDB's Jepsen analysis of 2016 for what goes wrong.
+ * Source: ts/host/members/membership.ts; for such a bug see the 2016 Jepsen analysis of RethinkDB.
  */
 export class EmptiedStaysOut implements Invariant {
   readonly #world: World;
@@ -14,8 +14,8 @@ export class EmptiedStaysOut implements Invariant {
     this.#world = world;
   }
 
-  sent(from: Holding, m: Message): void {
+  onSend(from: Holding, m: Message): void {
     if (!from.node.emptied) return;
-    this.#world.fail('EmptiedStaysOut', `${m.type} of ${from.id} to ${m.to}, whose disk was emptied`);
+    this.#world.fail('EmptiedStaysOut', `replica ${from.id} sends ${m.type} to ${m.to} after its disk was wiped`);
   }
 }

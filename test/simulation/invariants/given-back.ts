@@ -3,14 +3,15 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * A replica whose log was damaged, or replaced by an older one, counts as whole again only when its disk holds everything that it had acknowledged, as far
- * as that was committed when it came back.
+ * Log repair ends only when the replica again has every entry that it had acknowledged and that was committed when it
+ * restarted with a corrupt or rolled-back log.
  *
- * Source: ts/host/members/repair.ts, which has the argument; Alagappan et al. 2018, "Protocol-Aware Recovery", for what goes wrong.
+ * Source: the safety argument in ts/host/members/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
+ *         Recovery".
  */
 export class GivenBack implements Invariant {
   readonly #world: World;
-  readonly #owed = new Map<Holding, number>(); // how much was committed when its damage was found
+  readonly #owed = new Map<Holding, number>(); // the commit index when the repair began
 
   constructor(world: World) {
     this.#world = world;
@@ -21,7 +22,7 @@ export class GivenBack implements Invariant {
     else if (!this.#owed.has(holding)) this.#owed.set(holding, this.#world.committed.length);
   }
 
-  stepped(holding: Holding): void {
+  afterEvent(holding: Holding): void {
     const owed = this.#owed.get(holding);
     const { image, lost, id, node } = holding;
     const { host, unaware } = node;
@@ -32,7 +33,7 @@ export class GivenBack implements Invariant {
       if (!lost.holds(index, term) || image.holds(index, term)) continue;
       this.#world.fail(
         'GivenBack',
-        `the log of ${id} is whole again, without ${term}/${index}, which it had acknowledged`,
+        `replica ${id} finished log repair without entry ${index} of term ${term}, which it had acknowledged`,
       );
       return;
     }

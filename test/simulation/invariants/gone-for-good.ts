@@ -4,10 +4,10 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * A replica that was removed from its node says and writes nothing any more, and no other one ever has its id: what it has promised
- * is forgotten, and others may still count on it.
+ * A removed replica sends and writes nothing, and its id is never reused. Its votes and entries are deleted, but its
+ * peers may still rely on them.
  *
- * Source: ts/host/shards/residents.ts; tikv/tikv#5852 for what goes wrong.
+ * Source: ts/host/shards/residents.ts; for such a bug see tikv/tikv#5852.
  */
 export class GoneForGood implements Invariant {
   readonly #world: World;
@@ -17,17 +17,17 @@ export class GoneForGood implements Invariant {
   }
 
   came({ id, node }: Holding): void {
-    if (node.unaware || node.repairing) return; // an old copy of a folder brings back what there was
+    if (node.unaware || node.repairing) return; // a rolled-back data directory restores removed replicas
     if (this.#world.holdings.some((other) => other.id === id && (other.hasLeft || other.node.emptied)))
-      this.#world.fail('GoneForGood', `${id} is here again, and has forgotten what it had promised`);
+      this.#world.fail('GoneForGood', `replica ${id} was created again after its state was deleted`);
   }
 
-  sent(from: Holding, m: Message): void {
+  onSend(from: Holding, m: Message): void {
     if (from.isGone || m.from !== from.id)
-      this.#world.fail('GoneForGood', `${m.type} of ${m.from} to ${m.to}, which is gone`);
+      this.#world.fail('GoneForGood', `removed replica ${m.from} sends ${m.type} to ${m.to}`);
   }
 
-  submitted({ id, isGone }: Holding, _: Submission): void {
-    if (isGone) this.#world.fail('GoneForGood', `${id} writes, which is gone`);
+  onSubmit({ id, isGone }: Holding, _: Submission): void {
+    if (isGone) this.#world.fail('GoneForGood', `removed replica ${id} writes to its log`);
   }
 }

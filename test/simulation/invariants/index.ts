@@ -1,6 +1,6 @@
-// What must always be true of a cluster, each in a file of its own that names its source.
+// The list of invariants. Each is in its own file, which cites its source.
 //
-// They believe disks (DiskImage) and messages, not what a replica says of itself.
+// Where possible, they rely on disk contents (DiskImage) and messages rather than on the state that a replica reports.
 import type { Invariant, World } from '../world.js';
 import { AnsweredAsAsked } from './answered-as-asked.js';
 import { AppliedAlike } from './applied-alike.js';
@@ -28,7 +28,10 @@ import { RefusalsKept } from './refusals-kept.js';
 import { SplitAlike } from './split-alike.js';
 import { StateMachineSafety } from './state-machine-safety.js';
 
-/** In the order in which they are asked: what is known to be committed is noted by CommittedOnQuorum, which is first. */
+/**
+ * The invariants of each group, in checking order. CommittedOnQuorum records the committed entries, so it precedes
+ * their users.
+ */
 export const OF_EACH_GROUP: readonly ((world: World) => Invariant)[] = [
   (world) => new RecoveredAsWritten(world),
   (world) => new CommittedOnQuorum(world),
@@ -52,7 +55,7 @@ export const OF_EACH_GROUP: readonly ((world: World) => Invariant)[] = [
   (world) => new ReadsCurrent(world),
 ];
 
-/** What is true of all groups together, and of clients: of the world, these only use `fail`. */
+/** The invariants that span all groups or concern clients. */
 export const OF_THE_CLUSTER: readonly ((world: Pick<World, 'fail'>) => Invariant)[] = [
   (world) => new OneCluster(world),
   (world) => new SplitAlike(world),

@@ -5,8 +5,8 @@ import type { Invariant, World } from '../world.js';
 const INDEXES = 2 ** 30;
 
 /**
- * An entry is known by its index and term: wherever it is written, it is the same bytes, behind an entry of the same term. And
- * terms never go back along a log.
+ * Entries with the same index and term have the same bytes, and their predecessors have the same term. Terms never
+ * decrease along a log.
  *
  * Source: Ongaro & Ousterhout 2014, figure 3 and §5.3.
  */
@@ -18,14 +18,14 @@ export class LogMatching implements Invariant {
     this.#world = world;
   }
 
-  submitted({ id, image }: Holding, { heads }: Submission): void {
+  onSubmit({ id, image }: Holding, { heads }: Submission): void {
     for (const { index, term, crc } of heads) {
-      const before = image.log[index - 2]?.term ?? 0; // the image has the submission already
-      if (before > term) this.#world.fail('LogMatching', `${id} writes ${term}/${index} behind an entry of ${before}`);
+      const before = image.log[index - 2]?.term ?? 0; // the image already includes this submission
+      if (before > term) this.#world.fail('LogMatching', `replica ${id} writes entry ${index} of term ${term} after one of term ${before}`);
       const known = this.#entries.get(term * INDEXES + index);
       if (known === undefined) this.#entries.set(term * INDEXES + index, { before, crc });
       else if (known.before !== before || known.crc !== crc)
-        this.#world.fail('LogMatching', `${id} writes another entry ${term}/${index} than others did`);
+        this.#world.fail('LogMatching', `replica ${id} writes a different entry ${index} of term ${term} than was written before`);
     }
   }
 }

@@ -9,9 +9,9 @@ interface Marks {
 }
 
 /**
- * Term, commit index, applied index and the first index of the log never go back as long as a process lives.
+ * The term, commit index, applied index and first log index never decrease during the lifetime of a process.
  *
- * Source: reliability of Raft's figure 2; openraft `monotonic_*`; NATS#5975 for what goes wrong.
+ * Source: Ongaro & Ousterhout 2014, figure 2; openraft `monotonic_*`; for such a bug see NATS#5975.
  */
 export class Monotone implements Invariant {
   readonly #world: World;
@@ -21,7 +21,7 @@ export class Monotone implements Invariant {
     this.#world = world;
   }
 
-  stepped({ id, core }: Holding): void {
+  afterEvent({ id, core }: Holding): void {
     if (core === null) return;
     const { node: raft } = core;
     const { term, commit, firstIndex } = raft;
@@ -42,6 +42,6 @@ export class Monotone implements Invariant {
   }
 
   #tell(id: number, what: string, before: number, now: number): void {
-    this.#world.fail('Monotone', `the ${what} of ${id} goes back from ${before} to ${now}`);
+    this.#world.fail('Monotone', `the ${what} of replica ${id} decreased from ${before} to ${now}`);
   }
 }

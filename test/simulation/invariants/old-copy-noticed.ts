@@ -2,7 +2,7 @@ import type { Message } from '../../../ts/raft/messages.js';
 import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
-/** What others count on. A request for votes is one's own vote. */
+/** The messages on which peers rely for safety. A vote request counts, because it implies the sender's own vote. */
 const PROMISES: ReadonlySet<string> = new Set([
   'vote',
   'voteReply',
@@ -13,10 +13,10 @@ const PROMISES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * A replica whose folder was replaced by an older copy of itself promises nothing before it has noticed so: everybody remembers a
- * start of it that the copy does not know.
+ * A node whose data directory was rolled back does not vote, lead or acknowledge before it has detected the rollback.
+ * Detection is possible because all peers remember an incarnation that the old copy lacks.
  *
- * Source: ts/host/members/openings.ts, which has the argument; docs/operations.md, "Backup and restore".
+ * Source: the safety argument in ts/host/members/openings.ts; docs/operations.md, "Backup and restore".
  */
 export class OldCopyNoticed implements Invariant {
   readonly #world: World;
@@ -25,8 +25,8 @@ export class OldCopyNoticed implements Invariant {
     this.#world = world;
   }
 
-  sent(from: Holding, m: Message): void {
+  onSend(from: Holding, m: Message): void {
     if (!from.node.unaware || from.node.host?.logDamaged === true || !PROMISES.has(m.type)) return;
-    this.#world.fail('OldCopyNoticed', `${m.type} of ${from.id} to ${m.to}, whose folder is an older copy of itself`);
+    this.#world.fail('OldCopyNoticed', `replica ${from.id} sends ${m.type} to ${m.to} before it has detected the rollback of its data directory`);
   }
 }

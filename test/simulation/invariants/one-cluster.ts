@@ -2,9 +2,10 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * All replicas know one cluster id, or none yet, over restarts, snapshots and changes of leader.
+ * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes.
  *
- * Source: a cluster that was made anew and had its predecessor's id; clients believed that it knew their writes.
+ * Source: a past bug in which a recreated cluster had its predecessor's id, so clients assumed that it had their
+ *         writes.
  */
 export class OneCluster implements Invariant {
   readonly #world: Pick<World, 'fail'>;
@@ -14,10 +15,10 @@ export class OneCluster implements Invariant {
     this.#world = world;
   }
 
-  stepped({ id, node: { host } }: Holding): void {
+  afterEvent({ id, node: { host } }: Holding): void {
     const cluster = host?.membership.cluster ?? '';
     if (cluster === '' || cluster === this.#cluster) return;
-    if (this.#cluster !== '') this.#world.fail('OneCluster', `${id} belongs to ${cluster}, others to ${this.#cluster}`);
+    if (this.#cluster !== '') this.#world.fail('OneCluster', `replica ${id} has cluster id ${cluster}, but others have ${this.#cluster}`);
     this.#cluster = cluster;
   }
 }

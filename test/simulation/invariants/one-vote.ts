@@ -4,10 +4,11 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * One vote in a term, given or asked for with one's own, over every restart and every disk under the same id. And it is on
- * disk when it leaves, with its term: so is all that a leader says.
+ * A replica votes for at most one candidate per term, including itself, across all restarts and disks. A vote, a vote
+ * request or a leader's message is sent only after the corresponding term and vote are durable.
  *
- * Source: Ongaro & Ousterhout 2014, §5.2 and figure 2; camunda/zeebe#5356, openraft `ee460f37`; rule 1 of docs/design-safety.md.
+ * Source: Ongaro & Ousterhout 2014, §5.2 and figure 2; camunda/zeebe#5356, openraft `ee460f37`; safety rule 1 (a term
+ *         is asserted only once it is durable) in docs/design-safety.md.
  */
 export class OneVote implements Invariant {
   readonly #world: World;
@@ -17,26 +18,26 @@ export class OneVote implements Invariant {
     this.#world = world;
   }
 
-  submitted(holding: Holding, { hard }: Submission): void {
+  onSubmit(holding: Holding, { hard }: Submission): void {
     const before = holding.image.durableHard;
     if (hard === null || hard.term >= before.term) return;
-    this.#world.fail('OneVote', `${holding.id} goes back from term ${before.term} to ${hard.term}`);
+    this.#world.fail('OneVote', `replica ${holding.id} writes term ${hard.term} after term ${before.term} was durable`);
   }
 
-  sent(from: Holding, m: Message): void {
+  onSend(from: Holding, m: Message): void {
     if (m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted)) return;
     const { term, vote } = from.image.durableHard;
     if (term < m.term)
-      this.#world.fail('OneVote', `${m.type} of ${from.id} in term ${m.term}, its disk in term ${term}`);
+      this.#world.fail('OneVote', `replica ${from.id} sends ${m.type} in term ${m.term}, but its durable term is ${term}`);
     const grants = m.type === 'voteReply' && m.granted;
     if (!grants && m.type !== 'vote' && m.type !== 'append' && m.type !== 'heartbeat') return;
     const candidate = grants ? m.to : from.id;
     if (term === m.term && vote !== candidate)
-      this.#world.fail('OneVote', `${m.type} of ${from.id} in term ${m.term}, with a vote for ${vote} on its disk`);
+      this.#world.fail('OneVote', `replica ${from.id} sends ${m.type} in term ${m.term}, but its durable vote is for ${vote}`);
     const key = `${from.id}/${m.term}`;
     const known = this.#votes.get(key);
     if (known === undefined) this.#votes.set(key, candidate);
     else if (known !== candidate)
-      this.#world.fail('OneVote', `${from.id} votes for ${known} and ${candidate} in term ${m.term}`);
+      this.#world.fail('OneVote', `replica ${from.id} votes for both ${known} and ${candidate} in term ${m.term}`);
   }
 }

@@ -2,7 +2,7 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * A leader moves the commit index to an entry of its own term only: entries of earlier terms are committed by those behind.
+ * A leader advances the commit index only to an entry of its own term. Older entries are committed indirectly.
  *
  * Source: Ongaro & Ousterhout 2014, §5.4.2 and figure 8; LogCabin#44.
  */
@@ -14,7 +14,7 @@ export class OwnTermCounting implements Invariant {
     this.#world = world;
   }
 
-  stepped({ id, raft }: Holding): void {
+  afterEvent({ id, raft }: Holding): void {
     if (raft === null) return;
     const before = this.#commits.get(raft);
     const { role, term, commit } = raft;
@@ -22,9 +22,9 @@ export class OwnTermCounting implements Invariant {
       this.#commits.set(raft, { term: role === 'leader' ? term : 0, commit });
       return;
     }
-    // What it knew when it was elected came from an earlier leader.
+    // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
     if (role === 'leader' && before.term === term && commit > before.commit && raft.termAt(commit) !== term)
-      this.#world.fail('OwnTermCounting', `${id} leads term ${term} and commits ${commit} of an earlier one`);
+      this.#world.fail('OwnTermCounting', `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`);
     before.commit = commit;
     before.term = role === 'leader' ? term : 0;
   }

@@ -1,10 +1,11 @@
 import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
-const SLACK_BYTES = 8 * 1024 * 1024; // a limit is met by the one that passes it
+const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 
 /**
- * Nothing grows without a bound: requests held, bytes on their way to a follower or to the disk, results and answers.
+ * All queues stay within their limits: pending requests, data in flight to followers or the disk, results and
+ * responses.
  *
  * Source: docs/limits.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
  */
@@ -15,25 +16,26 @@ export class QueuesBounded implements Invariant {
     this.#world = world;
   }
 
-  looked({ id, raft, node: { node, host, bounds } }: Holding): void {
+  deepCheck({ id, raft, node: { node, host, bounds } }: Holding): void {
     if (node === null || raft === null || host === null) return;
     const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = node.service.gauges;
     const { queuedBytes, resultsBytes, answersBytes } = host.progress;
     const measured = [
       ['proposals in flight', proposalsInFlight, bounds.proposalFramesMax],
-      ['reads waiting', readsWaiting, 2 * bounds.readFramesMax], // as many again wait for a revision or for their client
+      // Twice the limit, because as many reads again may wait for a revision or for send capacity.
+      ['reads waiting', readsWaiting, 2 * bounds.readFramesMax],
       ['frames waiting for a leader', framesWaitingForLeader, bounds.waitingFramesMax],
       ['forwards', forwardsPending, bounds.forwardFramesMax],
       ['bytes queued for the disk', queuedBytes, bounds.queueBytesMax + SLACK_BYTES],
       ['bytes of results', resultsBytes, bounds.resultsBytesMax + SLACK_BYTES],
-      ['bytes of answers', answersBytes, bounds.answersBytesMax + SLACK_BYTES],
+      ['bytes of responses', answersBytes, bounds.answersBytesMax + SLACK_BYTES],
     ] as const;
     for (const [what, value, most] of measured) {
-      if (value > most) this.#world.fail('QueuesBounded', `${id} has ${value} ${what}, at most ${most} are allowed`);
+      if (value > most) this.#world.fail('QueuesBounded', `replica ${id} has ${value} ${what}; the limit is ${most}`);
     }
     for (const { id: to, inflightMessages } of raft.progress()) {
       if (inflightMessages > bounds.inflightMessagesMax)
-        this.#world.fail('QueuesBounded', `${id} has ${inflightMessages} messages on their way to ${to}`);
+        this.#world.fail('QueuesBounded', `replica ${id} has ${inflightMessages} messages in flight to ${to}; the limit is ${bounds.inflightMessagesMax}`);
     }
   }
 }

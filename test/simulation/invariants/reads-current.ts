@@ -2,11 +2,11 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * A read sees everything that anybody held to be committed when it was asked.
+ * A read's index covers every entry that any replica had committed when the read was requested.
  *
- * Listens at the core itself: no message and no disk tells which index it gave to a read.
+ * This check wraps methods of the Raft core, because neither messages nor disks reveal a read's index.
  *
- * Source: Ongaro 2014, §6.4; etcd#741, etcd-io/raft#12680, etcd-io/raft#397 for what goes wrong.
+ * Source: Ongaro 2014, §6.4; for such bugs see etcd#741, etcd-io/raft#12680 and etcd-io/raft#397.
  */
 export class ReadsCurrent implements Invariant {
   readonly #world: World;
@@ -16,10 +16,10 @@ export class ReadsCurrent implements Invariant {
     this.#world = world;
   }
 
-  stepped({ id, raft }: Holding): void {
+  afterEvent({ id, raft }: Holding): void {
     if (raft === null || this.#heard.has(raft)) return;
     this.#heard.add(raft);
-    const asked = new Map<number, number>(); // by context: what was committed then
+    const asked = new Map<number, number>(); // keyed by read context
     const [ask, take] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
     raft.readIndex = (context) => {
       asked.set(context, this.#world.committed.length);
@@ -34,7 +34,7 @@ export class ReadsCurrent implements Invariant {
 
   #check(id: number, index: number, committed: number): void {
     if (index >= committed) return;
-    const told = `${id} answers a read from ${index}, and ${committed} was committed when it was asked`;
+    const told = `replica ${id} serves a read at index ${index}, but entry ${committed} was committed before the request`;
     this.#world.fail('ReadsCurrent', told);
   }
 }

@@ -5,27 +5,28 @@ import { batchName, type Submission } from '../disk-image.js';
 import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
-/** All that is known of one batch of a session. */
+/** The observed state of one batch of a session. */
 interface Batch {
   copies: number;
-  /** How the only copy was refused for certain; '' = it was not. */
+  /** The code with which the batch's only attempt was rejected as not applied. Empty if there was no such rejection. */
   refused: string;
   logged: boolean;
 }
 
 /**
- * A write that was refused as not applied is in no log, and will be in none: its client takes that for a promise.
+ * A write that was rejected as not applied is never in any log, because its client relies on that outcome.
  *
- * With shards it may have been in a log while a key was elsewhere, and be refused at its next try. There it must not be applied.
+ * With shards the rule is weaker: the write must not be applied. It may have entered a log while a key belonged to
+ * another shard, and have been rejected on its next attempt.
  *
- * Judges batches of which one copy was sent alone: of several, nobody could say which one is in the log.
+ * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one of them.
  *
- * Source: docs/protocol.md, "Errors"; rule 29 of Raft's known bugs, an outcome that is promised wrongly.
+ * Source: docs/protocol.md, "Errors".
  */
 export class RefusalsKept implements Invariant {
   readonly #world: Pick<World, 'fail'>;
-  readonly #batches = new Map<string, Batch>(); // by group, session and sequence
-  readonly #requests = new WeakMap<object, Map<number, string>>(); // by connection and number
+  readonly #batches = new Map<string, Batch>(); // keyed by `group/session/sequence`
+  readonly #requests = new WeakMap<object, Map<number, string>>(); // batch ids, by connection and request id
   #hasShards = false;
 
   constructor(world: Pick<World, 'fail'>) {
@@ -58,7 +59,7 @@ export class RefusalsKept implements Invariant {
     if (kind !== FRAME.error) return;
     const { code, outcome } = decodeError(frameBody(frame));
     const batch = this.#batch(name);
-    // A gap is found when the batch is applied: it changes nothing, and lies in the log.
+    // A sequence gap is detected during apply, so such a batch is in the log although it has no effect.
     if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.copies > 1) return;
     batch.refused = code;
     this.#judge(name, batch);
@@ -70,10 +71,10 @@ export class RefusalsKept implements Invariant {
 
   applied(name: string): void {
     const refused = this.#batches.get(name)?.refused;
-    if (refused) this.#world.fail('RefusalsKept', `batch ${name} was refused with ${refused}, and is applied`);
+    if (refused) this.#world.fail('RefusalsKept', `batch ${name} was rejected with ${refused}, but was applied`);
   }
 
-  submitted({ group }: Holding, { batches }: Submission): void {
+  onSubmit({ group }: Holding, { batches }: Submission): void {
     if (this.#hasShards) return;
     for (const each of batches) {
       const name = `${group}/${each}`;
@@ -86,7 +87,7 @@ export class RefusalsKept implements Invariant {
 
   #judge(name: string, { refused, logged }: Batch): void {
     if (refused === '' || !logged) return;
-    this.#world.fail('RefusalsKept', `batch ${name} was refused with ${refused}, and is in a log`);
+    this.#world.fail('RefusalsKept', `batch ${name} was rejected with ${refused}, but is in a log`);
   }
 
   #batch(name: string): Batch {

@@ -4,13 +4,14 @@ import { hex } from '../scope.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * Wherever a split is applied, the same group begins: behind the same entry, with the same members and revisions.
+ * A split creates the same child on every node: at the same entry, with the same members and revisions. Otherwise two
+ * disjoint quorums could each elect a leader.
  *
- * Source: ts/host/shards/splits.ts; two majorities that do not meet would each elect a leader.
+ * Source: ts/host/shards/splits.ts.
  */
 export class SplitAlike implements Invariant {
   readonly #world: Pick<World, 'fail'>;
-  readonly #births = new Map<number, string>(); // by group
+  readonly #births = new Map<number, string>(); // serialized, by group id
 
   constructor(world: Pick<World, 'fail'>) {
     this.#world = world;
@@ -21,6 +22,6 @@ export class SplitAlike implements Invariant {
     const known = this.#births.get(group);
     if (known === undefined) this.#births.set(group, told);
     else if (known !== told)
-      this.#world.fail('SplitAlike', `group ${group} begins at ${id} with ${told}, elsewhere with ${known}`);
+      this.#world.fail('SplitAlike', `group ${group} starts as ${told} on replica ${id}, but as ${known} on another`);
   }
 }

@@ -2,9 +2,11 @@ import type { Holding } from '../holding.js';
 import type { Invariant, World } from '../world.js';
 
 /**
- * What a replica applies is committed, and on its own disk: no other replica ever applies another entry at that index.
+ * A replica applies only entries that are committed and locally durable, so all replicas apply the same entry at an
+ * index.
  *
- * Source: Ongaro & Ousterhout 2014, figure 3 and §5.4.3; rule 4 of docs/design-safety.md.
+ * Source: Ongaro & Ousterhout 2014, figure 3 and §5.4.3; safety rule 4 (applied <= min(commit, durable)) in
+ *         docs/design-safety.md.
  */
 export class StateMachineSafety implements Invariant {
   readonly #world: World;
@@ -14,7 +16,7 @@ export class StateMachineSafety implements Invariant {
     this.#world = world;
   }
 
-  stepped({ id, core, image }: Holding): void {
+  afterEvent({ id, core, image }: Holding): void {
     if (core === null) return;
     const { applier } = core;
     const from = this.#seen.get(applier) ?? 0;
@@ -24,11 +26,11 @@ export class StateMachineSafety implements Invariant {
     for (let index = from + 1; index <= to; index++) {
       const known = this.#world.committed[index - 1];
       const entry = image.durable[index - 1];
-      if (known === undefined) this.#world.fail('StateMachineSafety', `${id} applies ${index}, which is not committed`);
+      if (known === undefined) this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);
       else if (entry === undefined)
-        this.#world.fail('StateMachineSafety', `${id} applies ${index}, which is not on its disk`);
+        this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not locally durable`);
       else if (entry.term !== known.term || entry.crc !== known.crc)
-        this.#world.fail('StateMachineSafety', `${id} applies ${entry.term}/${index}, committed is ${known.term}`);
+        this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index} of term ${entry.term}, which differs from the committed entry of term ${known.term}`);
     }
   }
 }

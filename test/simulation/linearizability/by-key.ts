@@ -1,14 +1,15 @@
-// What a history over several shards says of each key alone.
+// Projects a sharded history onto single keys.
 //
-// Claim:   if the store is linearizable for each key, each of these parts is a linearizable history of one store.
-// Why:     what an operation did to a key, and saw of it, happened at one moment of its call. What it did to others is left out, and so is
-//          what only all of them together tell: that takes demands away and adds none.
-// And:     revisions of different keys say nothing of each other. So `minRevision` demands only those writes of the key up to it that
-//          were answered before the call.
+// Claim:   if the store is linearizable for each key, each projection is a linearizable history of a single store.
+// Why:     an operation's effect on a key, and its observation of the key, happen at one instant during the call. The
+//          projection omits other keys and results that depend on several keys, which only removes constraints.
+//
+// Revisions of different keys are unrelated. `minRevision` therefore requires only those writes to the key that have at
+// most that revision and completed before the call.
 import type { Change, History, Input, Operation, Output, Seen } from './history.js';
 import { keyOfChange, keysOf, outputOf } from './tasks.js';
 
-/** The part of each key that is named anywhere. */
+/** Returns the projected history of each key that appears in `history`. */
 export function byKey(history: History): ReadonlyMap<string, History> {
   const keys = new Set(history.flatMap(({ input, outcome }) => [...keysOf(input), ...shownIn(outcome)]));
   return new Map(
@@ -29,7 +30,7 @@ function shownIn(outcome: Operation['outcome']): readonly string[] {
   return entries.flatMap((entry) => entry?.key ?? []);
 }
 
-/** null: it says nothing of the key. */
+/** Returns the part of the operation that concerns `key`, or null if there is none. */
 export function partOf(operation: Operation, key: string): Operation | null {
   const { input, outcome } = operation;
   const output = typeof outcome === 'object' ? outcome : null;
@@ -54,7 +55,7 @@ function read(operation: Operation, key: string, seen: Seen | null): Operation {
   return { ...operation, input: { op: 'get', keys: [key] }, outcome: { entries: [seen] } };
 }
 
-/** What is not shown is absent, as far as the answer goes. */
+/** A key that the scan passed without returning it becomes a read of an absent key. */
 function scanned(
   operation: Operation,
   { first, end, limit, reverse }: Input & { op: 'scan' },
@@ -68,13 +69,13 @@ function scanned(
   return key < first || (end !== '' && key >= end) || isBehind ? null : read(operation, key, null);
 }
 
-/** It is one deletion in each shard, and each key in the range goes at some moment of the call. */
+/** Each shard deletes its part of the range separately, so each key is deleted at some instant during the call. */
 function deleted(
   operation: Operation,
   { first, end, limit }: Input & { op: 'deleteRange' },
   key: string,
 ): Operation | null {
-  if (limit !== undefined) throw new Error('what a limited deletion did to one key cannot be told from its answer');
+  if (limit !== undefined) throw new Error('cannot check a deleteRange with a limit per key: its result does not show which keys it deleted');
   if (key < first || (end !== '' && key >= end)) return null;
   const { outcome } = operation;
   return { ...operation, input: { op: 'delete', key }, outcome: typeof outcome === 'object' ? {} : outcome };

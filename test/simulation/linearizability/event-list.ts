@@ -1,13 +1,13 @@
-// The calls and returns that a search has not passed yet.
+// The call and return events that the search has not linearized yet.
 import type { Task } from './tasks.js';
 
-/** Calls and returns in the order of events, as a doubly linked list. Task i has its call at 2i + 1, its return at 2i + 2. */
+/** A doubly linked list of events in real-time order. Task i's call is node 2i + 1, and its return is node 2i + 2. */
 export class EventList {
   readonly #after: Int32Array;
   readonly #before: Int32Array;
   readonly #returns: Uint8Array;
 
-  /** Events at the same place: calls first, so that the operations overlap. */
+  /** At equal positions calls come before returns, so that the operations count as concurrent. */
   constructor(tasks: readonly Task[]) {
     const events: { readonly node: number; readonly place: number; readonly isReturn: boolean }[] = [];
     this.#returns = new Uint8Array(tasks.length);
@@ -27,37 +27,40 @@ export class EventList {
     }
   }
 
-  /** The first call that is left, -1 if a return or nothing comes first. */
+  /** Returns the task of the first event if that is a call, and -1 otherwise. */
   firstCall(): number {
     return this.#callAt(this.#after[0] ?? -1);
   }
 
-  /** The call behind that of task `at`, in the list or just taken out; -1 if a return or the end is there. */
+  /**
+   * Returns the task whose call directly follows this task's call, or -1 if a return or the end follows. The given task
+   * may have just been removed.
+   */
   callAfter(at: number): number {
     return this.#callAt(this.#after[2 * at + 1] ?? -1);
   }
 
-  /** Tasks whose calls come before the first return. */
+  /** Returns the tasks whose calls precede the first return. These may be linearized next. */
   window(): number[] {
     const found: number[] = [];
     for (let at = this.firstCall(); at >= 0; at = this.callAfter(at)) found.push(at);
     return found;
   }
 
-  /** The task whose return is the first that is left, -1: none. */
+  /** Returns the task of the first remaining return, or -1 if there is none. */
   firstReturn(): number {
     let node = this.#after[0] ?? -1;
     while (node > 0 && node % 2 === 1) node = this.#after[node] ?? -1;
     return node > 0 ? (node - 2) / 2 : -1;
   }
 
-  /** The return first, so that the call still points at what is left. */
+  /** Removes a task's events. The return is unlinked first, so that the call still points to a node in the list. */
   takeOut(at: number): void {
     if (this.#returns[at] === 1) this.#unlink(2 * at + 2);
     this.#unlink(2 * at + 1);
   }
 
-  /** In reverse order of `takeOut`: the nodes still know their neighbours of then. */
+  /** Undoes `remove`. Must be called in reverse order, because removed nodes keep their former neighbors. */
   putBack(at: number): void {
     this.#relink(2 * at + 1);
     if (this.#returns[at] === 1) this.#relink(2 * at + 2);

@@ -1,13 +1,13 @@
-// Which keys of its part an operation looks at, and which it writes.
+// The keys that an operation reads and writes.
 import { changesOf, keyOfChange, keysWithin, rangeOf, type Task } from './tasks.js';
 
 export interface Footprint {
-  /** What it does or says depends on what they hold. */
+  /** The keys on whose values the operation's effect or result depends. */
   readonly looks: ReadonlySet<string>;
   readonly writes: ReadonlySet<string>;
 }
 
-/** @param keys - of the part, sorted */
+/** @param keys - The sorted keys of the partition. */
 export function footprintOf({ op, output, silent }: Task, keys: readonly string[]): Footprint {
   const { input } = op;
   const looks = new Set<string>();
@@ -31,11 +31,11 @@ export function footprintOf({ op, output, silent }: Task, keys: readonly string[
 }
 
 /**
- * What an operation makes of a write just before it:
+ * Classifies how an operation depends on the write directly before it:
  *
- * - nothing: they are about other keys, and can change places
- * - covered: it writes over all of the write without a look, which may as well not have happened
- * - used: anything else
+ * - `nothing`: they use different keys, so they commute.
+ * - `covered`: it overwrites all of the write's keys without reading them, so the write has no visible effect.
+ * - `used`: any other case.
  */
 export function useOf(write: Footprint, next: Footprint): 'nothing' | 'covered' | 'used' {
   let isCovered = true;
@@ -47,7 +47,7 @@ export function useOf(write: Footprint, next: Footprint): 'nothing' | 'covered' 
   return 'nothing';
 }
 
-/** Does it matter which of the two comes first? */
+/** Returns whether the order of two operations matters. */
 export function conflict(a: Footprint, b: Footprint): boolean {
   for (const key of a.writes) if (b.looks.has(key) || b.writes.has(key)) return true;
   for (const key of b.writes) if (a.looks.has(key)) return true;

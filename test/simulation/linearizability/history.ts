@@ -1,14 +1,16 @@
-// What clients asked and heard: the operations of a history, and its lines.
+// The history of client operations, and its file format.
 //
-// One line of JSON for each event, so that a history that ends anywhere is a history:
+// Each event is one line of JSON, so that any prefix of the file is a valid history:
 //
-//   {"ev":"call","op":17,"t":12.3,"client":3,"in":{"op":"append","key":"k","value":"c3-17;"}}
-//   {"ev":"ret","op":17,"t":14.1,"out":{"revision":912,"length":7}}
-//   {"ev":"info","op":18,"t":15,"outcome":"unknown"}
+// ```
+// {"ev":"call","op":17,"t":12.3,"client":3,"in":{"op":"append","key":"k","value":"c3-17;"}}
+// {"ev":"ret","op":17,"t":14.1,"out":{"revision":912,"length":7}}
+// {"ev":"info","op":18,"t":15,"outcome":"unknown"}
+// ```
 //
-// The order of the lines is the order of the events; `t` is for people. A call without an answer is unknown.
+// The line order defines the event order; `t` is only informational. A call without a result has an unknown outcome.
 
-/** `revision: 0`: no entry. */
+/** A transaction's condition. `revision: 0` requires the key to be absent. */
 export type Condition = { readonly key: string } & (
   | { readonly revision: number }
   | { readonly value: string }
@@ -21,7 +23,7 @@ export type Change =
   | { readonly delete: string }
   | { readonly increment: string; readonly by: number };
 
-/** From `first` (inclusive; empty: the start) to `end` (exclusive; empty: the end). */
+/** The keys in `[first, end)`. An empty bound means that the range is unbounded on that side. */
 interface Range {
   readonly first: string;
   readonly end: string;
@@ -34,7 +36,10 @@ interface ReadMode {
   readonly minRevision?: number | undefined;
 }
 
-/** Keys and values are text. `get` is get, getEntry, has and getMany; `transact` with one condition is compareAndSwap. */
+/**
+ * A request, with string keys and values. `get` also stands for getEntry, has and getMany, and `transact` for
+ * compareAndSwap.
+ */
 export type Input =
   | ({ readonly op: 'get'; readonly keys: readonly string[] } & ReadMode)
   | ({ readonly op: 'scan'; readonly snapshot?: boolean | undefined } & Range & ReadMode)
@@ -45,45 +50,59 @@ export type Input =
   | ({ readonly op: 'deleteRange' } & Range)
   | { readonly op: 'transact'; readonly when: readonly Condition[]; readonly changes: readonly Change[] };
 
-/** An entry as an answer showed it. What is absent was not shown: `has` gives `{}`, a get without revision `{ value }`. */
+/**
+ * An entry as a client observed it. Unobserved fields are absent: `has` yields `{}`, and a plain `get` yields `{ value
+ * }`.
+ */
 export interface Seen {
   readonly key?: string | undefined;
   readonly value?: string | undefined;
   readonly revision?: number | undefined;
 }
 
-/** The answer. A field that is absent was not told, and is not checked; `null` stands for no entry. */
+/**
+ * An operation's result. An absent field was not observed and is not checked. `null` means that the key has no entry.
+ */
 export interface Output {
-  /** Of a write that was applied. */
+  /** The revision of an applied write. */
   readonly revision?: number | undefined;
-  /** get: one for each key. scan: those found, with `key`. */
+  /** For get, one element per key. For scan, the entries found, each with its `key`. */
   readonly entries?: readonly (Seen | null)[] | undefined;
-  /** scan: the page ended before the range did. */
+  /** For scan, whether the page ended before the range did. */
   readonly more?: boolean | undefined;
-  /** put, delete: the entry before. */
+  /** For put and delete, the previous entry. */
   readonly previous?: Seen | null | undefined;
-  /** append: bytes. */
+  /** For append, the new length in bytes. */
   readonly length?: number | undefined;
-  /** increment. */
+  /** For increment, the new value. */
   readonly value?: number | undefined;
-  /** deleteRange. */
+  /** For deleteRange, the number of deleted keys. */
   readonly count?: number | undefined;
-  /** transact: conditions that did not hold, with the entry that they found. Absent: all held. */
+  /** For transact, the conditions that failed, with the entries that they found. Absent if all conditions held. */
   readonly failed?: readonly { readonly index: number; readonly current: Seen | null }[] | undefined;
-  /** Refused for what the store held: not a number, or over a limit. Nothing was changed. */
+  /**
+   * Whether the write was rejected without effect because of the stored data: a non-numeric value, or an exceeded
+   * limit.
+   */
   readonly refused?: boolean | undefined;
 }
 
 export interface Operation {
   readonly client: number;
-  /** Places in the order of all events. Of two operations, one is before the other if its `return` < the other's `call`. */
+  /**
+   * The call's position in the event order. An operation precedes another if its `return` is less than the other's
+   * `call`.
+   */
   readonly call: number;
-  /** Infinity: never, as far as anybody knows. */
+  /** The return's position in the event order. Infinity if the outcome is unknown. */
   readonly return: number;
   readonly input: Input;
-  /** An output; `unknown`: it may take effect at any time after its call, or never; `not-applied`: it must have none. */
+  /**
+   * The result. An `unknown` operation may take effect at any time after its call, or never. A `not-applied` one must
+   * not.
+   */
   readonly outcome: Output | 'unknown' | 'not-applied';
-  /** For people: when, in milliseconds. */
+  /** Timestamps in milliseconds, used only in reports. */
   readonly calledAt?: number | undefined;
   readonly returnedAt?: number | undefined;
 }
@@ -97,19 +116,19 @@ type Event =
 
 type Draft = { -readonly [Field in keyof Operation]: Operation[Field] };
 
-/** Takes events in their order, from one process, into operations and, if asked, lines. */
+/** Builds a history from the events of one process, and optionally writes them as JSON lines. */
 export class HistoryRecorder {
   readonly #sink: ((line: string) => void) | undefined;
   readonly #drafts = new Map<number, Draft>();
   #events = 0;
   #next = 0;
 
-  /** @param sink - takes each line, with its line feed, as the event happens */
+  /** @param sink - Receives each line, including its line feed, when the event occurs. */
   constructor(sink?: (line: string) => void) {
     this.#sink = sink;
   }
 
-  /** @param t - milliseconds, for people. @returns the number of the operation, to name its answer by */
+  /** Records a call at time `t`, in milliseconds. Returns the operation's id, for `returned` or `failed`. */
   call(client: number, input: Input, t: number): number {
     const op = ++this.#next;
     this.#take({ ev: 'call', op, t, client, in: input });
@@ -120,12 +139,12 @@ export class HistoryRecorder {
     this.#take({ ev: 'ret', op, t, out: output });
   }
 
-  /** The caller was told that it is not known, or that it was not applied. Of a read: it failed. */
+  /** Records that a write failed with the given outcome, or that a read failed. */
   failed(op: number, outcome: 'unknown' | 'not-applied', t: number): void {
     this.#take({ ev: 'info', op, t, outcome });
   }
 
-  /** All operations so far, in the order of their calls. Those that were not answered are unknown. */
+  /** Returns all operations in call order. Those still in progress have an unknown outcome. */
   operations(): History {
     return [...this.#drafts.values()].map((draft) => ({ ...draft }));
   }
@@ -137,9 +156,9 @@ export class HistoryRecorder {
 }
 
 /**
- * The history that a recorder's lines tell. A last line without its line feed was torn by a crash and is left out.
+ * Parses the lines of a HistoryRecorder. Ignores a last line without a line feed, which a crash has torn.
  *
- * @throws Error for any other line that is no event, with its number
+ * @throws Error with the line number, if any other line is not a valid event.
  */
 export function parseHistory(text: string): History {
   const drafts = new Map<number, Draft>();
@@ -148,7 +167,7 @@ export function parseHistory(text: string): History {
     try {
       addEvent(drafts, JSON.parse(line) as Event, place);
     } catch (cause) {
-      throw new Error(`line ${place + 1} of the history is no event: ${String(cause)}`, { cause });
+      throw new Error(`line ${place + 1} of the history is not a valid event: ${String(cause)}`, { cause });
     }
   }
   return [...drafts.values()];
@@ -170,8 +189,8 @@ function addEvent(drafts: Map<number, Draft>, event: Event, place: number): void
     return;
   }
   const draft = drafts.get(event.op);
-  if (draft === undefined || draft.returnedAt !== undefined) throw new Error(`operation ${event.op} is not open`);
-  if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('neither call, ret nor info');
+  if (draft === undefined || draft.returnedAt !== undefined) throw new Error(`operation ${event.op} was never called or has already completed`);
+  if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('the event type must be call, ret or info');
   draft.returnedAt = event.t;
   draft.outcome = event.ev === 'ret' ? event.out : event.outcome;
   if (draft.outcome !== 'unknown') draft.return = place;

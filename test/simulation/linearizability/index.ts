@@ -1,15 +1,16 @@
-// test/simulation/linearizability: is what clients saw what one store, one operation after the other, could have answered?
+// A linearizability checker: could a single store that runs one operation at a time have produced the clients' results?
 //
-// In:   a history: who called what when, and what came of it (history.ts; a HistoryRecorder makes one).
-// Out:  a verdict. Legal with the work that it took; else one line that says what is wrong, and the operations around it.
-// How:  revisions are checked first, in one pass (revisions.ts). Then the history is divided into parts that share no key
-//       (partition.ts), unknown writes are settled where that is certain (unknown.ts), and an order is searched for each
-//       part (search.ts) by the meaning of the operations (model.ts). Histories over several shards: shards.ts.
-// Not:  clocks, randomness, the store itself. The same history gives the same verdict after the same steps.
-// May import: ./* alone. Start at history.ts, then ../linearizability.test.ts.
+// The input is a history (history.ts). The verdict is either success, or a one-line violation with the related
+// operations. The checker is deterministic, and imports only files of this directory. It works in four steps:
 //
-// The store is taken to be empty before the first call. What it held is told by writes in front of it: answered puts by a
-// client of their own.
+// 1. Check the revisions in one pass (revisions.ts).
+// 2. Derive constraints on writes with unknown outcome, and drop the irrelevant ones (unknown.ts).
+// 3. Divide the history into partitions that share no key (partition.ts).
+// 4. Search for a legal order of each partition (search.ts), using a model of the store (model.ts).
+//
+// shards.ts extends this to sharded histories. For examples, see ../linearizability.test.ts.
+//
+// The store is assumed to be empty at the start. To model existing data, prepend completed puts from a separate client.
 import type { History, Operation } from './history.js';
 import { orderByKey } from './key-order.js';
 import { Model } from './model.js';
@@ -34,36 +35,44 @@ export {
 export { describe } from './report.js';
 
 export interface CheckOptions {
-  /** Questions to the model, over all parts, after which the search is given up: an `unfinished` verdict. */
+  /** The maximum number of model evaluations over all partitions. Exceeding it gives an `unfinished` verdict. */
   readonly stepsMax?: number;
-  /** Stale reads, too, must be at least as new as all that their own client was told or shown before. Default false. */
+  /**
+   * Whether a stale read must be at least as new as every revision that its client observed earlier. Default: false.
+   */
   readonly sessions?: boolean;
-  /** Over what they rise. `by key` is half a check, without stale reads: shards.ts has the whole. Default: `one log`. */
+  /**
+   * Whether revisions increase across all keys (`one log`, the default) or only per key (`by key`). The latter skips
+   * the revision checks and stale reads; use shards.ts for a complete check.
+   */
   readonly revisions?: 'one log' | 'by key';
 }
 
 export interface Failure {
   readonly ok: false;
-  /** `unfinished`: nobody knows. That is a failure, too: a shorter history or more steps will tell. */
+  /** `unfinished` means that the step limit was reached without a result. Use a shorter history or a higher limit. */
   readonly kind: 'illegal' | 'unfinished';
-  /** One line. */
+  /** A one-line description. */
   readonly finding: string;
-  /** The one that cannot be explained; null when nothing was found. */
+  /** The operation that cannot be explained, or null if none was identified. */
   readonly operation: Operation | null;
-  /** What is needed to judge it, in the order of the calls. */
+  /** The operations that help to understand the violation, in call order. */
   readonly around: readonly Operation[];
-  /** A longest legal beginning of its part, in an order that explains it; empty if the revisions alone told. */
+  /** A longest legal linearization of the start of the partition. Empty if the revision checks found the violation. */
   readonly prefix: readonly Operation[];
   readonly steps: number;
 }
 
 export type Verdict = { readonly ok: true; readonly steps: number; readonly parts: number } | Failure;
 
-/** Of ten thousand simulated histories, the worst takes some four million. */
+/** The most expensive of 10,000 simulated histories took about four million steps. */
 export const STEPS_MAX_DEFAULT = 12_000_000;
 const EXPLAIN_STEPS_MAX = 200_000;
 
-/** Checks a whole history. Costs some 2 µs a step; a history without doubt takes about two steps for each operation. */
+/**
+ * Checks a history. A step costs about 2 µs, and a history without unknown outcomes takes about two steps per
+ * operation.
+ */
 export function checkHistory(history: History, options: CheckOptions = {}): Verdict {
   const keys = allKeys(history);
   const tasks = tasksOf(history);
@@ -86,16 +95,16 @@ export function checkHistory(history: History, options: CheckOptions = {}): Verd
   return { ok: true, steps, parts: parts.length };
 }
 
-/** A verdict for people: the finding, the operations around it, and how far an order goes. */
+/** Formats a verdict: the violation, the related operations, and the end of the longest legal prefix. */
 export function explain(verdict: Verdict): string {
-  if (verdict.ok) return `linearizable (${verdict.parts} parts, ${verdict.steps} steps)`;
+  if (verdict.ok) return `linearizable (${verdict.parts} partitions, ${verdict.steps} steps)`;
   const lines = [
     verdict.finding,
     ...verdict.around.map((op) => `${op === verdict.operation ? '  > ' : '    '}${describe(op)}`),
   ];
   const last = verdict.prefix.at(-1);
   if (last !== undefined)
-    lines.push(`  ${verdict.prefix.length} operations can be ordered, the last: ${describe(last)}`);
+    lines.push(`  the longest legal prefix has ${verdict.prefix.length} operations and ends with: ${describe(last)}`);
   return lines.join('\n');
 }
 
@@ -106,7 +115,7 @@ function failureOf({ finding, operation }: Finding, history: History): Failure {
 
 function unfinished(part: Part, result: SearchResult, steps: number): Failure {
   const on = part.keys.slice(0, 3).join(', ') + (part.keys.length > 3 ? ` and ${part.keys.length - 3} more keys` : '');
-  const stuck = result.blocked === null ? '' : `; the furthest it came is ${whoAndWhen(result.blocked)}`;
+  const stuck = result.blocked === null ? '' : `; the search did not get past ${whoAndWhen(result.blocked)}`;
   const finding = `unfinished after ${steps} steps: ${part.tasks.length} operations on ${on}${stuck}`;
   const { blocked: operation, prefix } = result;
   const around = operation === null ? [] : aroundOf(operation, result.open.concat(operation), result.open);
@@ -114,8 +123,9 @@ function unfinished(part: Part, result: SearchResult, steps: number): Failure {
 }
 
 /**
- * What is wrong is told best by a search that does not look ahead, and goes as far as it can: first one that knows nothing
- * of unknown writes but what they are; if that does not end, one that knows which were seen.
+ * Builds the report for an illegal partition. A search without pruning hints gets further and so explains the violation
+ * best. This first retries with no analysis of unknown writes. If that does not finish, it retries knowing only which
+ * of them were observed.
  */
 function illegal(part: Part, model: Model, result: SearchResult, history: History, steps: number): Failure {
   const unsettled = partsOf(tasksOf(history)).find((each) => each.tasks.some((task) => task.op === result.blocked));
@@ -133,7 +143,7 @@ function illegal(part: Part, model: Model, result: SearchResult, history: Histor
 
 function failedAt(part: Part, model: Model, result: SearchResult, history: History, steps: number): Failure {
   const { blocked, prefix, open } = result;
-  if (blocked === null) throw new Error('an illegal part has an operation that could not be placed');
+  if (blocked === null) throw new Error('the search reported an illegal partition without a blocked operation');
   const { input } = blocked;
   const ranged = input.op === 'scan' || input.op === 'deleteRange';
   const shown = [...keysOf(input), ...[...observationsOf(blocked)].map((each) => each.key)];
@@ -141,9 +151,9 @@ function failedAt(part: Part, model: Model, result: SearchResult, history: Histo
   const found = result.states.map((state) =>
     keys.map((key) => `${key}: ${heldText(model.heldAt(state, key))}`).join(', '),
   );
-  const orders = `of what came before it (${prefix.length} operations)`;
+  const orders = `of the ${prefix.length} preceding operations`;
   const why = `every order ${orders} leaves ${[...new Set(found)].join(' or ') || 'nothing'}`;
-  const seen = blocked.outcome === 'unknown' ? ', and it was seen' : '';
+  const seen = blocked.outcome === 'unknown' ? ', and it was observed' : '';
   const finding = `${describe(blocked)}${seen}, but ${why}`;
   return {
     ok: false,

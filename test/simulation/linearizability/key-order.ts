@@ -1,7 +1,10 @@
-// What revisions say of the order when they rise for each key alone.
+// Derives ordering constraints from revisions that increase only per key.
 import { observationsOf, type Task, writtenBy } from './tasks.js';
 
-/** Notes in `after`: the writes of a key follow their revisions, and who saw an entry stands between its write and the next. */
+/**
+ * Adds constraints to `Task.predecessors`. The writes to a key are ordered by revision, and an operation that observed
+ * an entry comes after the entry's write and before the next one.
+ */
 export function orderByKey(tasks: readonly Task[]): void {
   const writers = new Map<string, Task[]>();
   for (const task of tasks.filter(({ told }) => told > 0).sort((a, b) => a.told - b.told)) {

@@ -1,43 +1,44 @@
-// What a store does, as a state machine over the keys of one part: the meaning of each operation (docs/protocol.md).
+// The sequential specification of the store (docs/protocol.md), as a state machine over the keys of one partition.
 //
-// A revision that nobody was told is a guess. It is one of those that somebody saw on the key with that value, or one that
-// nobody ever saw; each guess is a state of its own, and what was seen later refutes the wrong ones. For those that nobody
-// ever saw there is always room: whether a number was left for them is not asked.
+// If a write's revision was not reported, the model tries each possibility as a separate state: every revision that was
+// observed on the key with that value, and an unobserved revision. Later observations rule out the wrong ones. The
+// model does not check that an unused number is available for an unobserved revision.
 import type { Change, Condition, Input, Output, Seen } from './history.js';
 import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
 
-/** An entry. Equal ones are the same object. */
+/** An entry of the modelled store. Entries are interned, so equal ones are the same object. */
 export interface Held {
-  /** From 1: stands for key, value and revision. */
+  /** Identifies the combination of key, value and revision. Starts at 1. */
   readonly id: number;
   readonly value: string;
   readonly bytes: number;
-  /** 0: one that nobody saw. */
+  /** Zero stands for a revision that no client observed. */
   readonly revision: number;
-  /** Which of the values that can stand there but once; -1: it is none that anybody saw. */
+  /** The id of the value if it is an observed unique value, one that its key can have only once. Otherwise -1. */
   readonly once: number;
 }
 
-/** Never changed. */
+/** An immutable state of the store. */
 export interface State {
-  /** One for each key of the part, in its order. */
+  /** One element for each key of the partition, in key order. */
   readonly held: readonly (Held | null)[];
-  /** The greatest revision so far, of those that anybody was told or shown. */
+  /** The highest revision so far, among those that clients know. */
   readonly last: number;
 }
 
-/** A revision that was seen on a key, and that no answer to a write told. */
+/** A revision that was observed on a key, but that no write's response reported. */
 interface Mention {
   readonly revision: number;
-  /** undefined: not shown. */
+  /** Undefined if the value was not observed. */
   readonly value: string | undefined;
 }
 
+/** The changes of one write: maps a key's index to its new value, or to null for a deletion. */
 type Overlay = Map<number, string | null>;
 type Ranged = Extract<Input, { op: 'scan' | 'deleteRange' }>;
 
 export class Model {
-  /** Revisions rise over all keys. If not, `State.last` stays 0. */
+  /** Whether revisions increase across all keys. If not, `State.lastRevision` stays 0. */
   readonly hasOneLog: boolean;
   readonly #keys: readonly string[];
   readonly #places: ReadonlyMap<string, number>;
@@ -48,9 +49,9 @@ export class Model {
   readonly #once = new Map<string, number>();
 
   /**
-   * @param keys - sorted
-   * @param tasks - of the part, with all revisions that are told
-   * @param plain - what stands for a value in a state
+   * @param keys - The sorted keys of the partition.
+   * @param tasks - The tasks of the partition, with all known revisions filled in.
+   * @param canonicalize - Maps a value to the one that represents it in a state.
    */
   constructor(
     keys: readonly string[],
@@ -92,29 +93,29 @@ export class Model {
     return this.#once.get(this.#onceText(key, value)) ?? this.#once.size;
   }
 
-  /** How many values can stand at their keys but once: `Held.once` is below it. */
+  /** The number of unique values, which is the upper bound of `ModelEntry.uniqueValueId`. */
   get onceCount(): number {
     return this.#once.size;
   }
 
-  /** Those of them that a task saw. */
+  /** Returns the ids of the unique values that a task observed. */
   seenOnceBy(task: Task): number[] {
     return task.sawOnce.map(({ key, value }) => this.#onceId(key, value));
   }
 
-  /** What a state holds of a key; of one that the part does not know: nothing. */
+  /** Returns a key's entry in a state, or null if it has none or is not in the partition. */
   heldAt(state: State, key: string): Held | null {
     return state.held[this.#placeOf(key)] ?? null;
   }
 
-  /** Two states with the same text are the same. */
+  /** Returns a string that is equal for two states only if the states are equal. */
   textOf(state: State): string {
     let text = String(state.last);
     for (const held of state.held) text += `,${held === null ? 0 : held.id}`;
     return text;
   }
 
-  /** Could a silent task have said this in this state? */
+  /** Returns whether a read-only task could have produced its result in this state. */
   agrees(state: State, { op, output }: Task): boolean {
     const { input } = op;
     if (output === null) return true;
@@ -127,10 +128,10 @@ export class Model {
   }
 
   /**
-   * The states after a task that changes something: none if its answer contradicts the state, or if its outcome is unknown
-   * and it would change nothing (then it may as well happen never).
+   * Returns the possible states after a write. Returns none if its result contradicts the state, or if its outcome is
+   * unknown and it would change nothing, in which case it can be left out.
    *
-   * @param nextTold - revisions from here on belong to later writes
+   * @param nextKnownRevision - This revision and all higher ones belong to later writes.
    */
   after(state: State, task: Task, nextTold: number): State[] {
     const overlay = this.#overlayOf(state, task.op.input, task.output);
@@ -180,7 +181,7 @@ export class Model {
     return this.#places.get(key) ?? -1;
   }
 
-  /** null: the answer contradicts the state. */
+  /** Returns the changes that a write makes, or null if its result contradicts the state. */
   #overlayOf(state: State, input: Input, output: Output | null): Overlay | null {
     if (input.op === 'deleteRange') return this.#deletedRange(state, input, output);
     if (input.op === 'put' || input.op === 'delete') {
@@ -203,7 +204,7 @@ export class Model {
     return overlay;
   }
 
-  /** False: refused. */
+  /** Adds one change to the overlay. Returns false if the store would reject it. */
   #change(state: State, overlay: Overlay, change: Change): boolean {
     const place = this.#placeOf(keyOfChange(change));
     const before = overlay.has(place) ? overlay.get(place) : state.held[place]?.value;
@@ -225,7 +226,7 @@ export class Model {
     return new Map(gone.map((place) => [place, null]));
   }
 
-  /** Places of the keys of a range that have an entry, in the order that it asks for. */
+  /** Returns the indexes of the existing keys in a range, in the requested order. */
   #presentIn(state: State, input: Ranged): number[] {
     let places = this.#ranges.get(input);
     if (places === undefined) {
@@ -241,7 +242,7 @@ export class Model {
     const shown = output.entries ?? [];
     const limit = input.limit ?? present.length;
     if (output.more === true) {
-      // A page ends early, with something in it and something beyond it; a limit is no reason to end it.
+      // A page that ends early is not empty, is followed by more entries, and does not exceed the limit.
       if (shown.length === 0 || shown.length >= present.length || shown.length > limit) return false;
     } else if (shown.length !== Math.min(limit, present.length)) return false;
     return shown.every((seen, at) => {
@@ -259,7 +260,7 @@ export class Model {
     });
   }
 
-  /** Appends and ranges have limits of bytes and keys that are not modelled: a refusal of those is taken as it is. */
+  /** The size limits of appends and range deletions are not modelled, so their rejection is always accepted. */
   #refuses(state: State, input: Input): boolean {
     if (input.op === 'deleteRange') return true;
     if (input.op === 'transact' && input.when.some((each) => !holds(this.heldAt(state, each.key), each))) return false;
@@ -274,7 +275,7 @@ function isSame(a: State, b: State): boolean {
   return a.held.every((held, place) => held === b.held[place]);
 }
 
-/** Does an answer show this entry? What it did not tell, it may have been. */
+/** Returns whether an observation matches an entry. Fields that were not observed match anything. */
 function showsOf(held: Held | null, seen: Seen | null | undefined): boolean {
   if (seen === undefined) return true;
   if (seen === null || held === null) return seen === held;
@@ -288,7 +289,7 @@ function holds(held: Held | null, condition: Condition): boolean {
   return condition.revision === 0 ? held === null : held?.revision === condition.revision;
 }
 
-/** The canonical text of a sum; null if `text` is no canonical integer, or the sum is out of bounds. */
+/** Returns the sum as text, or null if `text` is not a canonical integer or the sum is out of range. */
 function sumOf(text: string, by: number): string | null {
   if (!/^(0|-?[1-9][0-9]{0,18})$/.test(text)) return null;
   const sum = BigInt(text) + BigInt(by);

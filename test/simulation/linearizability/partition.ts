@@ -1,20 +1,22 @@
-// Which operations must be searched together.
+// Divides a history into partitions that can be checked independently.
 //
-// Claim:   a history is linearizable if and only if, for every part, the operations of that part are.
-// Why:     linearizability is local (Herlihy and Wing 1990, theorem 1): the orders of the objects and the order of real
-//          time never form a cycle together. It holds for any division of the state into objects, as long as each
-//          operation is on one object. A part is such an object: all keys that some operation ties together.
-// Rests:   a range names every key of the history within it. A key within it that nobody ever named is absent throughout.
-// Checked: the property test compares with an exhaustive search over all keys at once.
+// Claim:   a history is linearizable if and only if each of its partitions is.
+// Why:     linearizability is local (Herlihy and Wing 1990, theorem 1). This holds for any division of the state into
+//          objects, as long as each operation uses one object. A partition is such an object: a set of keys that
+//          multi-key operations connect.
+// Assumes: a range operation uses all keys of the history within its range. Any other key is absent throughout.
+// Tested:  linearizability-random.test.ts, against an exhaustive search over all keys at once.
 import { allKeys, keysOf, keysWithin, observationsOf, rangeOf, type Task } from './tasks.js';
 
 export interface Part {
-  /** Sorted. Empty for operations on ranges without a key. */
+  /** The sorted keys. Empty for the partition of operations whose ranges contain no key. */
   readonly keys: readonly string[];
   readonly tasks: readonly Task[];
 }
 
-/** Single keys where operations allow it, else the keys that they tie together. Tasks keep their order. */
+/**
+ * Returns the smallest partitions such that each operation's keys are in one of them. Preserves the order of the tasks.
+ */
 export function partsOf(tasks: readonly Task[]): Part[] {
   const keys = allKeys(tasks.map((task) => task.op));
   const groups = new Groups(keys);
@@ -37,12 +39,12 @@ export function partsOf(tasks: readonly Task[]): Part[] {
 function namedBy(task: Task, keys: readonly string[]): readonly string[] {
   const range = rangeOf(task.op.input);
   if (range === null) return keysOf(task.op.input);
-  // A key that a scan should not have shown belongs to it all the same, so that the search can say so.
+  // Include keys that a scan returned from outside its range, so that the search can report them.
   const shown = [...observationsOf(task.op)].map((each) => each.key);
   return [...keysWithin(range, keys), ...shown];
 }
 
-/** Union-find, with halving of the paths. */
+/** A union-find structure with path halving. */
 class Groups {
   readonly #above: Map<string, string>;
 

@@ -1,4 +1,4 @@
-// Operations and findings in words.
+// Formats operations and entries for violation messages.
 import type { Condition, History, Input, Operation, Output, Seen } from './history.js';
 import type { Held } from './model.js';
 import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, rangeOf } from './tasks.js';
@@ -6,7 +6,7 @@ import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, ran
 const TEXT_MAX = 60;
 const AROUND_MAX = 12;
 
-/** What `op` is called by who calls it. */
+/** Returns the name of the client method that `op` represents. */
 export function nameOf(op: Operation): string {
   const { input } = op;
   if (input.op === 'get') return input.keys.length === 1 ? 'get' : 'getMany';
@@ -16,7 +16,7 @@ export function nameOf(op: Operation): string {
   return swaps ? 'compareAndSwap' : 'transact';
 }
 
-/** `get of k by client 3 at 12.3–14.1`. */
+/** Describes a call, for example `get of k by client 3 at 12.3–14.1`. */
 export function whoAndWhen(op: Operation): string {
   const stale = (op.input.op === 'get' || op.input.op === 'scan') && op.input.stale === true ? 'stale ' : '';
   const [from, to] = [op.calledAt ?? op.call, op.returnedAt ?? op.return];
@@ -24,7 +24,7 @@ export function whoAndWhen(op: Operation): string {
   return `${stale}${nameOf(op)} of ${whatOf(op.input)} by client ${op.client} at ${from}–${until}`;
 }
 
-/** One line for an operation: what was asked, and what came of it. */
+/** Describes an operation and its result in one line. */
 export function describe(op: Operation): string {
   const output = outputOf(op);
   if (output === null) return `${whoAndWhen(op)}: ${op.outcome === 'unknown' ? 'outcome unknown' : 'not applied'}`;
@@ -38,8 +38,8 @@ function whatOf(input: Input): string {
   if (input.op === 'increment') return `${input.key} by ${input.by}`;
   if (input.op === 'delete') return input.key;
   if (input.op === 'scan' || input.op === 'deleteRange') {
-    const limit = input.limit === undefined ? '' : `, ${input.limit} at most`;
-    return `[${input.first}, ${input.end})${limit}${input.reverse === true ? ', from the end' : ''}`;
+    const limit = input.limit === undefined ? '' : `, limit ${input.limit}`;
+    return `[${input.first}, ${input.end})${limit}${input.reverse === true ? ', reverse' : ''}`;
   }
   const changes = changesOf(input).map((change) => {
     const key = keyOfChange(change);
@@ -58,9 +58,9 @@ function conditionText(condition: Condition): string {
 }
 
 function returnedOf(input: Input, output: Output): string {
-  if (output.refused === true) return 'was refused';
+  if (output.refused === true) return 'was rejected';
   if (output.failed !== undefined) {
-    return `failed, as ${output.failed.map((each) => `condition ${each.index} found ${seenText(each.current)}`).join(', ')}`;
+    return `failed because ${output.failed.map((each) => `condition ${each.index} found ${seenText(each.current)}`).join(', ')}`;
   }
   const told: string[] = [];
   if (input.op === 'get') told.push((output.entries ?? []).map(seenText).join(', '));
@@ -72,11 +72,11 @@ function returnedOf(input: Input, output: Output): string {
   if (output.length !== undefined) told.push(`length ${output.length}`);
   if (output.value !== undefined) told.push(`value ${output.value}`);
   if (output.count !== undefined) told.push(`count ${output.count}`);
-  if (output.previous !== undefined) told.push(`the entry before: ${seenText(output.previous)}`);
+  if (output.previous !== undefined) told.push(`previous ${seenText(output.previous)}`);
   return `returned ${told.join(', ') || 'nothing'}`;
 }
 
-/** `"b" (revision 17)`, `no entry`. */
+/** Describes an observed entry, for example `"b" (revision 17)` or `no entry`. */
 export function seenText(seen: Seen | null): string {
   if (seen === null) return 'no entry';
   const value = seen.value === undefined ? 'an entry' : quote(seen.value);
@@ -85,27 +85,27 @@ export function seenText(seen: Seen | null): string {
 
 export function heldText(held: Held | null): string {
   if (held === null) return 'no entry';
-  if (held.value.startsWith('\0')) return 'a value that nobody saw';
-  return held.revision === 0 ? `${quote(held.value)} (a revision that nobody saw)` : seenText(held);
+  if (held.value.startsWith('\0')) return 'an unobserved value';
+  return held.revision === 0 ? `${quote(held.value)} (an unobserved revision)` : seenText(held);
 }
 
 function quote(text: string): string {
   return JSON.stringify(shortened(text));
 }
 
-/** The end of a long value tells more than its beginning: appends add there. */
+/** Truncates long text at the front, because appends make the end more informative. */
 function shortened(text: string): string {
   return text.length <= TEXT_MAX ? text : `…${text.slice(-TEXT_MAX)}`;
 }
 
-/** The keys that an operation is about, those that its answer named too. */
+/** Returns the keys in an operation's request and result. */
 function subjectsOf(op: Operation): Set<string> {
   return new Set([...keysOf(op.input), ...[...observationsOf(op)].map((each) => each.key)]);
 }
 
 /**
- * The operations that a reader needs to judge what is wrong with `op`: those that wrote what it saw, those that overlap it, and
- * the last ones on its keys before it; in the order of their calls, a dozen at most.
+ * Returns `op` and the operations that help to understand its violation, in call order and at most `RELATED_MAX`.
+ * Prefers the writes that it observed, then concurrent operations, then the latest earlier ones on its keys.
  */
 export function aroundOf(op: Operation, history: History, open: readonly Operation[]): Operation[] {
   const subjects = subjectsOf(op);

@@ -1,15 +1,16 @@
-// What revisions prove without a search, in one pass: the order of the writes, and the moments that reads can be of.
+// Checks, without a search, what revisions prove about the order of writes and the states that reads observed.
 //
-// A revision is the place of a command in the one log that all replicas apply, so writes took effect in the order of their
-// revisions, whatever their keys. It follows, for everything that was answered:
+// A revision is a command's position in the single log that all replicas apply, so writes take effect in revision order
+// regardless of their keys. For all completed operations it follows that:
 //
-// - No two writes have the same revision, and a write has a greater one than any that was told or shown before its call.
-// - An entry with revision r has the value that the write of r left there, and that was called before the entry was seen.
-// - What a read shows of all its keys is of one prefix of the log: not of one before `minRevision`, and, unless it is
-//   stale, not of one before any revision that was told or shown before its call.
+// - No two writes have the same revision. A write's revision exceeds every revision that was returned before its call.
+// - An entry with revision r has the value that write r produced, and that write was called before the entry was
+//   observed.
+// - A read observes all its keys at one log prefix. The prefix includes `minRevision` and, unless the read is stale,
+//   every revision that was returned before its call.
 //
-// The search cannot do the last for stale reads, which are of the past, and does the rest within a part only. Operations
-// whose revision is not known make the checks weaker, never wrong.
+// The search cannot check stale reads, and checks the other rules only within a partition. Operations with an unknown
+// revision weaken these checks, but never cause a false violation.
 import type { History, Operation, Seen } from './history.js';
 import { describe, seenText } from './report.js';
 import { isRead, isStale, keysWithin, observationsOf, outputOf, type Task, tasksOf } from './tasks.js';
@@ -21,18 +22,19 @@ export interface Finding {
 }
 
 export interface RevisionOptions {
-  /** Stale reads, too, are at least as new as all that their own client was told or shown before. */
+  /** Whether a stale read must be at least as new as every revision that its client observed earlier. */
   readonly sessions: boolean;
 }
 
-/** Prefixes of the log, by the revision of their last write. */
+/** An inclusive range of log prefixes, each identified by the revision of its last write. */
 interface Span {
   readonly from: number;
   readonly to: number;
-  /** Why not later. */
+  /** The write that ends the interval, if there is one. */
   readonly end: Stroke | undefined;
 }
 
+/** A lower bound for revisions, and the operation that returned it. */
 interface Floor {
   readonly revision: number;
   readonly by: Operation | null;
@@ -40,7 +42,12 @@ interface Floor {
 
 const NO_FLOOR: Floor = { revision: 0, by: null };
 
-/** @param tasks - all of the history, those that the search may forget too. @param keys - all of it, sorted */
+/**
+ * Returns the first violation, or null if there is none.
+ *
+ * @param tasks - All tasks of the history, including those that the search may drop.
+ * @param keys - All keys of the history, sorted.
+ */
 export function checkRevisions(
   history: History,
   tasks: readonly Task[],
@@ -56,10 +63,12 @@ class RevisionCheck {
   readonly #keys: readonly string[];
   readonly #lines: Timelines;
   readonly #sessions: boolean;
-  /** Before the call of each operation: the greatest revision that anybody, or its client, knew. */
+  /**
+   * For each operation, the highest revision that was returned before its call: to any client, and to its own client.
+   */
   readonly #known = new Map<Operation, Floor>();
   readonly #knownToClient = new Map<Operation, Floor>();
-  /** Of revisions that answers to writes told. */
+  /** The completed write that reported each revision. */
   readonly #owners = new Map<number, Operation>();
   readonly #valueAt = new Map<string, { readonly value: string; readonly op: Operation }>();
 
@@ -76,7 +85,7 @@ class RevisionCheck {
     return this.#checkWrites() ?? this.#checkAnswers();
   }
 
-  /** Walks through real time. At the same place, calls come before returns: then the operations overlap. */
+  /** Computes the floors in one sweep over real time. A call and a return at the same position count as concurrent. */
   #sweep(): void {
     const calls = this.#history.toSorted((a, b) => a.call - b.call);
     const returns = this.#history.filter((op) => outputOf(op) !== null).sort((a, b) => a.return - b.return);
@@ -98,14 +107,14 @@ class RevisionCheck {
     for (const { op, output, told } of this.#tasks) {
       if (output === null || told === 0) continue;
       const owner = this.#owners.get(told);
-      if (owner !== undefined) return finding(op, `revision ${told} was told for ${describe(owner)}, too`);
+      if (owner !== undefined) return finding(op, `revision ${told} was also returned for ${describe(owner)}`);
       this.#owners.set(told, op);
     }
     for (const { op, output, told } of this.#tasks) {
       const { revision, by } = this.#known.get(op) ?? NO_FLOOR;
       if (told === 0 || told > revision || by === null) continue;
-      const seen = output === null ? ` (it was seen with revision ${told})` : '';
-      return finding(op, `revision ${revision} was out before its call${seen}: ${describe(by)}`);
+      const seen = output === null ? ` (it was observed with revision ${told})` : '';
+      return finding(op, `revision ${revision} was returned before its call${seen}: ${describe(by)}`);
     }
     return null;
   }
@@ -123,7 +132,7 @@ class RevisionCheck {
     return null;
   }
 
-  /** Why no write can have left this entry before it was seen. */
+  /** Returns an error if no write can have produced this entry before it was observed, and null otherwise. */
   #whyNever(op: Operation, key: string, seen: Seen): string | null {
     const line = this.#lines.of(key);
     const { revision, value } = seen;
@@ -131,15 +140,15 @@ class RevisionCheck {
     if (point !== undefined) {
       if (point.task.op.call > op.return) return writtenLater(point);
       const fits = point.leaves === 'an entry' && (value === undefined || point.fits(value));
-      return fits ? null : `revision ${point.revision} is that of ${describe(point.task.op)}`;
+      return fits ? null : `revision ${point.revision} belongs to ${describe(point.task.op)}`;
     }
     const owner = this.#owners.get(revision ?? 0);
-    if (owner !== undefined) return `revision ${revision} is that of ${describe(owner)}`;
+    if (owner !== undefined) return `revision ${revision} belongs to ${describe(owner)}`;
     const able = line.able(seen).filter((each) => revision === undefined || each.revision === 0);
     if (able.some((each) => each.task.op.call <= op.return)) return null;
     const later = able[0];
     if (later !== undefined) return writtenLater(later);
-    return `no write left ${seenText(seen)} at ${key}${this.#refusedAuthor(key, seen)}`;
+    return `no write produced ${seenText(seen)} at ${key}${this.#refusedAuthor(key, seen)}`;
   }
 
   #refusedAuthor(key: string, seen: Seen): string {
@@ -147,20 +156,20 @@ class RevisionCheck {
     const [able] = new Timelines(tasksOf(refused.map((op) => ({ ...op, outcome: 'unknown' }))), this.#keys)
       .of(key)
       .able(seen);
-    return able === undefined ? '' : `, except one that was refused: ${describe(able.task.op)}`;
+    return able === undefined ? '' : `, except one that was rejected: ${describe(able.task.op)}`;
   }
 
-  /** Why somebody else saw this entry otherwise. */
+  /** Returns an error if another operation observed a different value at the same revision, and null otherwise. */
   #whyOther(op: Operation, key: string, seen: Seen): string | null {
     if (seen.revision === undefined || seen.value === undefined) return null;
     const text = `${seen.revision} ${key}`;
     const first = this.#valueAt.get(text);
     if (first === undefined) this.#valueAt.set(text, { value: seen.value, op });
     if (first === undefined || first.value === seen.value) return null;
-    return `the value of ${key} at revision ${seen.revision} was shown otherwise: ${describe(first.op)}`;
+    return `${key} had a different value at revision ${seen.revision} in: ${describe(first.op)}`;
   }
 
-  /** Why there is no prefix of the log that shows all of an answer. */
+  /** Returns an error if no single log prefix explains all of the operation's observations, and null otherwise. */
   #whyNoMoment(op: Operation): string | null {
     let { from, to, why } = this.#window(op);
     let end: { readonly key: string; readonly by: Stroke } | undefined;
@@ -169,49 +178,49 @@ class RevisionCheck {
       const spans = spansOf(this.#lines.of(key), seen, op);
       if (spans === null) continue;
       const [only, ...others] = spans;
-      if (only === undefined) return `${key} never showed ${seenText(seen)}`;
+      if (only === undefined) return `${key} never had ${seenText(seen)}`;
       if (others.length > 0) {
         choices.push({ key, seen, spans });
         continue;
       }
       if (only.from > from) {
         from = only.from;
-        why = () => `it shows ${key} at revision ${only.from} or later`;
+        why = () => `it observed ${key} at revision ${only.from} or later`;
       }
       if (only.to >= to) continue;
       to = only.to;
       end = only.end === undefined ? undefined : { key, by: only.end };
     }
     if (from > to) {
-      if (end === undefined) return `${why()}, and it cannot be of a later moment than revision ${to}`;
+      if (end === undefined) return `${why()}, and it cannot reflect a revision after ${to}`;
       return `${why()}, and ${overText(end.key, end.by)}`;
     }
     const bad = choices.find(({ spans }) => !spans.some((span) => span.from <= to && span.to >= from));
     if (bad === undefined) return null;
     const by = bad.spans.findLast((span) => span.to < from)?.end;
-    if (by === undefined) return `${why()}, and ${bad.key} did not show ${seenText(bad.seen)} from there on`;
+    if (by === undefined) return `${why()}, and ${bad.key} did not have ${seenText(bad.seen)} from then on`;
     return `${why()}, and ${overText(bad.key, by)}`;
   }
 
-  /** The prefixes that an answer may be of, before its contents are looked at. */
+  /** Returns the log prefixes that the operation may have observed, regardless of the values in its result. */
   #window(op: Operation): { from: number; to: number; why: () => string } {
     const { input } = op;
     const output = outputOf(op);
     if (output?.revision !== undefined) {
       const before = output.revision - 1;
-      return { from: before, to: before, why: () => 'it shows what was just before it' };
+      return { from: before, to: before, why: () => 'it must observe the state directly before its own revision' };
     }
     const floors =
       isStale(input) && !this.#sessions ? NO_FLOOR : (isStale(input) ? this.#knownToClient : this.#known).get(op);
     const { revision, by } = floors ?? NO_FLOOR;
     const least = input.op === 'get' || input.op === 'scan' ? (input.minRevision ?? 0) : 0;
     const to = Number.POSITIVE_INFINITY;
-    if (least > revision) return { from: least, to, why: () => `it must be of revision ${least} or later` };
+    if (least > revision) return { from: least, to, why: () => `it must reflect revision ${least} or later` };
     const told = (): string => (by === null ? '' : ` (${describe(by)})`);
-    return { from: revision, to, why: () => `revision ${revision} was out before its call${told()}` };
+    return { from: revision, to, why: () => `revision ${revision} was returned before its call${told()}` };
   }
 
-  /** What an answer showed; of a scan also the keys that it passed without showing them. */
+  /** Yields an operation's observations. For a scan, also yields the keys that it skipped, as absent. */
   *#shown(op: Operation): Generator<{ readonly key: string; readonly seen: Seen | null }> {
     yield* observationsOf(op);
     const { input } = op;
@@ -239,7 +248,7 @@ function overText(key: string, { revision, task }: Stroke): string {
 }
 
 function writtenLater({ task }: Stroke): string {
-  return `that was written later, by ${describe(task.op)}`;
+  return `that entry was written later, by ${describe(task.op)}`;
 }
 
 function greatestIn(op: Operation): number {
@@ -248,7 +257,10 @@ function greatestIn(op: Operation): number {
   return greatest;
 }
 
-/** The prefixes at which a key can show this; null: no telling. */
+/**
+ * Returns the intervals in which a key can match the observation, or null if a write of unknown revision may explain
+ * it.
+ */
 function spansOf(line: Timeline, seen: Seen | null, by: Operation): Span[] | null {
   const spanFrom = (from: number): Span => {
     const end = line.nextSure(from);

@@ -1,24 +1,24 @@
-// The search for an order: does some order of a part's operations agree with real time and with every answer?
+// Searches for an order of a partition's operations that is consistent with real time and with every result.
 //
-// The method is that of Wing and Gong (1993) with Lowe's memory (2017), as porcupine has it: walk the calls up to the first
-// return that is still there; each of these operations may be next; take one out if the model agrees, go on, and put it
-// back when that led nowhere. A configuration that was met before is not entered again.
+// The algorithm is that of Wing and Gong (1993) with Lowe's memoization (2017), as in Porcupine. Any operation that was
+// called before the first remaining return may come next. The search takes one that the model accepts, continues, and
+// backtracks at a dead end. It never enters a configuration twice. An "unknown write" is one with unknown outcome. A
+// task is "required" if it is known to have taken effect.
 //
-// What keeps it short:
+// These rules prune the search:
 //
-// - What is remembered of a configuration is its window: the first return that is left and the calls before it that are
-//   left. That tells the set of all operations taken, as whatever else was called before that return was taken and nothing that
-//   was called after it can be. Where no answered operation is open, the window is empty but for unknown writes: there the
-//   history is cut, and only states (with the unknown writes that they have used) are carried over. One that has used more
-//   of them than another, and is the same otherwise, can do no more than that one: it is not entered either.
-// - A silent operation that the state agrees with is taken at once, without a way back: an order in which it comes later
-//   stays legal when it is moved here, as it changes nothing and may come first.
-// - Writes with a known revision are taken in the order of their revisions; there is one such order.
-// - Without one log there are many. Then only what the first return may depend on is tried: the rest can as well come after it.
-// - Of unknown writes that do the same, the one called first is taken first: they can change places.
-// - A run of unknown writes ends with an operation to which each of them is of use, directly or by another of them
-//   (footprint.ts). Else it could come later, as nothing has to be after an unknown write, or be left out.
-// - A value that can stand at its key but once stays until all who saw it are placed.
+// - A configuration is memoized by its state and its window: the first remaining return and the remaining calls before
+//   it. The window determines the set of operations taken, since all other earlier calls were taken and no later call
+//   can be. A configuration is also skipped if it differs from a visited one only in having used more unknown writes.
+// - A read-only operation that matches the state is taken immediately, without alternatives. It changes nothing, so a
+//   legal order in which it comes later stays legal when it is moved here.
+// - With global revisions, writes with a known revision are taken in revision order.
+// - With per-key revisions, only the operations on which the first return may depend are tried. The others can follow
+//   it.
+// - Identical unknown writes ("twins") are interchangeable, so they are taken in call order.
+// - A run of unknown writes must end with an operation that depends on each of them, directly or transitively
+//   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
+// - A unique value, which its key can have only once, is not overwritten until all its observers are taken.
 import { EventList } from './event-list.js';
 import { conflict, type Footprint, footprintOf, useOf } from './footprint.js';
 import type { Operation } from './history.js';
@@ -29,45 +29,46 @@ import { textOfUnknown } from './unknown.js';
 
 export interface SearchResult {
   readonly outcome: 'legal' | 'illegal' | 'unfinished';
-  /** Questions to the model. */
+  /** The number of model evaluations. */
   readonly steps: number;
-  /** Of all legal beginnings, one with the most answered operations. */
+  /** A legal prefix with the most required operations. */
   readonly prefix: readonly Operation[];
-  /** The operation that had to come next, and could not. */
+  /** The operation that had to follow the prefix, but could not. */
   readonly blocked: Operation | null;
-  /** What was called, not placed, and could have come next. */
+  /** The operations that were eligible to follow the prefix. */
   readonly open: readonly Operation[];
-  /** The states that beginnings of this length lead to; a few of them. */
+  /** A few of the states that prefixes of this length lead to. */
   readonly states: readonly State[];
 }
 
 const STATES_KEPT_MAX = 4;
 
-/** Where a candidate leads. */
+/** One possible result of taking a candidate. */
 interface Way {
   readonly state: State;
   readonly idle: readonly number[];
 }
 
-/** A node of the search: a state, and what may come next. */
+/** A frame of the depth-first search: a state, and the candidates that may come next. */
 interface Frame {
   readonly state: State;
-  /** Silent operations that were taken on arrival. */
+  /** The read-only operations that were taken on entering the frame. */
   readonly forced: readonly number[];
-  /** Unknown writes in front of it that nothing had a use for. */
+  /** The unknown writes taken before this frame on which no operation depends yet. */
   readonly idle: readonly number[];
   readonly candidates: readonly number[];
   next: number;
-  /** Those after the last candidate that are not tried yet. */
+  /** The untried transitions of the current candidate. */
   ways: Way[];
-  /** The candidate that is taken out while the frames above are searched; -1: none. */
+  /** The candidate that is taken while deeper frames are searched, or -1 if there is none. */
   taken: number;
 }
 
 /**
- * Most orders need unknown writes one at a time, if at all: runs of several are tried when nothing else is left.
+ * Searches one partition. Most orders need at most one unknown write in a row, so longer runs are tried only after that
+ * fails.
  *
- * @param stepsMax - questions to the model after which the search is given up
+ * @param stepsMax - The number of model evaluations after which the search gives up.
  */
 export function search(model: Model, { keys, tasks }: Part, stepsMax: number): SearchResult {
   let steps = 0;
@@ -81,7 +82,7 @@ export function search(model: Model, { keys, tasks }: Part, stepsMax: number): S
 
 interface Bounds {
   readonly stepsMax: number;
-  /** Unknown writes in a row that nothing had a use for yet. */
+  /** The maximum number of consecutive unknown writes on which no operation depends yet. */
   readonly idleMax: number;
 }
 
@@ -90,19 +91,24 @@ class Search {
   readonly #tasks: readonly Task[];
   readonly #bounds: Bounds;
   readonly #list: EventList;
-  /** Tasks with a revision, by it. */
+  /** The tasks with a known revision, in revision order. */
   readonly #ranked: readonly number[];
   readonly #rankOf: ReadonlyMap<number, number>;
-  /** For an unknown write the one that does the same and was called just before it. */
+  /** Maps an unknown write to the identical one that was called most recently before it. */
   readonly #twinOf: ReadonlyMap<number, number>;
-  /** Those that come before a task, besides what real time says. */
+  /** For each task, the tasks that must precede it in addition to the real-time order. */
   readonly #before: readonly (readonly number[])[];
   readonly #footprints: readonly Footprint[];
-  /** Values that come but once, of those that a task saw; and how many tasks that saw one are not placed. */
+  /**
+   * For each task, the unique values that it observed. `#pendingObservers` counts each value's observers not yet taken.
+   */
   readonly #sawOnce: readonly (readonly number[])[];
   readonly #waitFor: Int32Array;
   readonly #isTaken: Uint8Array;
-  /** Configurations, by all but the unknown writes that are left: those. */
+  /**
+   * The visited configurations. The key omits the remaining unknown writes, and the value lists the sets that were
+   * seen.
+   */
   readonly #met = new Map<string, readonly ReadonlySet<number>[]>();
   readonly #order: number[] = [];
   readonly #frames: Frame[] = [];
@@ -134,7 +140,7 @@ class Search {
     this.#answeredAll = tasks.filter((task) => task.until !== Number.POSITIVE_INFINITY).length;
   }
 
-  /** Did `idleMax` keep it from anything? Then an illegal outcome is none yet. */
+  /** Whether `unusedWritesMax` pruned any branch. If so, an illegal outcome is not final. */
   get leftOut(): boolean {
     return this.#leftOut;
   }
@@ -159,7 +165,7 @@ class Search {
     return { outcome, steps: this.#steps, ...this.#best };
   }
 
-  /** The unknown writes that nothing had a use for, once a frame's candidate led to `state`; null: one never will. */
+  /** Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. */
   #idleAfter(frame: Frame, at: number, state: State): readonly number[] | null {
     const { output, told } = this.#task(at);
     const isMovable = output === null && told === 0 && state.last === frame.state.last;
@@ -168,7 +174,7 @@ class Search {
       const use = this.#useOf(write, at);
       if (use === 'covered' || (use === 'nothing' && !isMovable)) return null;
       if (use !== 'nothing') continue;
-      if (at < write && !this.#isSure(at) && !this.#isSure(write)) return null; // the other way round is tried
+      if (at < write && !this.#isSure(at) && !this.#isSure(write)) return null; // the opposite order is tried instead
       left.push(write);
     }
     if (!isMovable) return left;
@@ -177,7 +183,11 @@ class Search {
     return null;
   }
 
-  /** True: all that was answered is placed. @param unused - unknown writes that nothing had a use for yet */
+  /**
+   * Enters a state, and takes all read-only operations that match it. Returns true if all required tasks are now taken.
+   *
+   * @param pendingWrites - The unknown writes on which no operation depends yet.
+   */
   #enter(state: State, unused: readonly number[]): boolean {
     const forced: number[] = [];
     for (let at = this.#list.firstCall(); at >= 0; at = this.#list.callAfter(at)) {
@@ -197,7 +207,7 @@ class Search {
     return false;
   }
 
-  /** Remembers the configuration. False if it, or one with more unknown writes to spare, was met before. */
+  /** Records the configuration. Returns false if it, or one with more unknown writes remaining, was already visited. */
   #isNew(window: readonly number[], idle: readonly number[], state: State): boolean {
     const sure = window.filter((at) => this.#isSure(at));
     const spare = new Set(window.filter((at) => !this.#isSure(at)));
@@ -212,13 +222,13 @@ class Search {
     return this.#task(at).until !== Number.POSITIVE_INFINITY;
   }
 
-  /** Those that were answered first: most unknown writes have no part in what comes next. */
+  /** Returns the tasks that may come next. Required ones are first, because most unknown writes are irrelevant. */
   #candidates(window: readonly number[]): number[] {
     const able = (this.#model.hasOneLog ? window : this.#pastOfFirst(window)).filter((at) => this.#mayBeNext(at));
     return [...able.filter((at) => this.#isSure(at)), ...able.filter((at) => !this.#isSure(at))];
   }
 
-  /** The operation that returns first, what may have to come before it, what may have to come before that, and so on. */
+  /** Returns the operation that returns first, and transitively all operations that may have to precede it. */
   #pastOfFirst(window: readonly number[]): number[] {
     const past = new Set([this.#list.firstReturn()]);
     for (const later of past) {
@@ -249,7 +259,7 @@ class Search {
     return a === undefined || b === undefined ? 'used' : useOf(a, b);
   }
 
-  /** Does a write end the time of a value that somebody else, who is not placed, saw? */
+  /** Returns whether a write overwrites a unique value that a task not yet taken has observed. */
   #endsWhatIsSeen(before: State, after: State, at: number): boolean {
     return before.held.some((held, place) => {
       if (held === null || held.once < 0 || after.held[place] === held) return false;
@@ -258,7 +268,7 @@ class Search {
     });
   }
 
-  /** Takes the next way on from a frame; null: there is none. */
+  /** Takes the frame's next transition. Returns null if none is left. */
   #advance(frame: Frame): Way | null {
     if (frame.taken >= 0) this.#putBack(frame.taken);
     for (;;) {
@@ -341,7 +351,7 @@ class Search {
 
   #task(at: number): Task {
     const task = this.#tasks[at];
-    if (task === undefined) throw new RangeError(`no task ${at}`);
+    if (task === undefined) throw new RangeError(`no task has index ${at}`);
     return task;
   }
 }

@@ -1,8 +1,8 @@
-// Is a history over several shards strictly serializable? Revisions of different keys say nothing of each other there.
+// Checks that a sharded history is strictly serializable. Revisions of different keys are unrelated in such a history.
 //
-// First each key alone, with all that its revisions prove (by-key.ts). Then one order is searched for all keys together. In it
-// transactions, reads of several keys, snapshot scans and backups have one moment each, and the revisions of each key rise.
-// Other scans and deletions of ranges go from shard to shard: they have a moment for each key.
+// First, each key is checked separately, including its revisions (by-key.ts). Then one order is searched for all keys
+// together. In that order, transactions, multi-key reads, snapshot scans and backups are atomic, and each key's
+// revisions increase. Other scans and range deletions proceed shard by shard, so they count as one operation per key.
 import { byKey, partOf } from './by-key.js';
 import type { History, Input } from './history.js';
 import { checkHistory, type Verdict } from './index.js';

@@ -1,20 +1,22 @@
-// What the checks ask of an operation: which keys it names, what it showed of them, what it may leave behind.
+// The tasks of the search, and helpers that find the keys that an operation names, observes and writes.
 import type { Change, History, Input, Operation, Output, Seen } from './history.js';
 
-/** An operation that the search must place: all that was answered, stale reads aside, and writes that may have happened. */
+/**
+ * An operation for the search to order: a completed operation other than a stale read, or a write with unknown outcome.
+ */
 export interface Task {
   readonly op: Operation;
-  /** null: unknown. */
+  /** Null if the outcome is unknown. */
   readonly output: Output | null;
-  /** It changes nothing, and says what it saw. */
+  /** Whether the operation changed nothing: a read, a failed transaction or a rejected write. */
   readonly silent: boolean;
-  /** Its revision, 0: not told. Found out later for some whose outcome is unknown. */
+  /** The write's revision, or 0 if it is not known. unknown.ts infers it for some writes with unknown outcome. */
   told: number;
-  /** It has taken effect before this place in the order of events. Infinity: if it ever does. */
+  /** The position in the event order by which the operation took effect. Infinity if it may never have. */
   until: number;
-  /** It took effect after these: a value that somebody saw says so. */
+  /** The tasks that must precede this one, as inferred from observed values and revisions. */
   readonly after: Set<Task>;
-  /** Values that it saw, of which each can have stood at its key but once. */
+  /** The observed values that their keys can have had only once. */
   readonly sawOnce: { readonly key: string; readonly value: string }[];
 }
 
@@ -37,7 +39,7 @@ export function outputOf(op: Operation): Output | null {
   return typeof op.outcome === 'string' ? null : op.outcome;
 }
 
-/** Reads that failed say nothing, writes that were not applied must do nothing: both are left out. */
+/** Returns a history's tasks. Omits stale reads, failed reads, and writes that were not applied. */
 export function tasksOf(history: History): Task[] {
   const tasks: Task[] = [];
   for (const op of history) {
@@ -52,12 +54,12 @@ export function tasksOf(history: History): Task[] {
   return tasks;
 }
 
-/** The one range of an operation, if it has one. */
+/** Returns the operation's key range, or null if it has none. */
 export function rangeOf(input: Input): KeyRange | null {
   return input.op === 'scan' || input.op === 'deleteRange' ? input : null;
 }
 
-/** The keys that an operation names; those of its range, if it has one, are for the history to tell. */
+/** Returns the keys that a request names explicitly. Returns none for a range operation. */
 export function keysOf(input: Input): readonly string[] {
   if (input.op === 'get') return input.keys;
   if (input.op === 'scan' || input.op === 'deleteRange') return [];
@@ -71,7 +73,7 @@ export function keyOfChange(change: Change): string {
   return 'delete' in change ? change.delete : change.increment;
 }
 
-/** The changes of a write that names its keys, in their order. */
+/** Returns a write's changes in order. Returns none for a read or a range deletion. */
 export function changesOf(input: Input): readonly Change[] {
   if (input.op === 'put') return [{ put: input.key, value: input.value }];
   if (input.op === 'append') return [{ append: input.key, value: input.value }];
@@ -80,12 +82,12 @@ export function changesOf(input: Input): readonly Change[] {
   return input.op === 'transact' ? input.changes : [];
 }
 
-/** The keys of these changes, each once. */
+/** Returns the distinct keys of `changesOf(input)`. */
 export function writtenBy(input: Input): ReadonlySet<string> {
   return new Set(changesOf(input).map(keyOfChange));
 }
 
-/** Is this the revision of a known write of this key? */
+/** Returns whether `revision` belongs to a known write to `key`. */
 export type IsTold = (key: string, revision: number) => boolean;
 
 export function toldIn(tasks: readonly Task[]): IsTold {
@@ -93,7 +95,7 @@ export function toldIn(tasks: readonly Task[]): IsTold {
   return (key, revision) => revision === 0 || all.has(`${revision} ${key}`);
 }
 
-/** What an answer showed of single keys. Of a scan: the entries that it found. */
+/** Yields the entries that an operation's result revealed. For a scan, these are only the entries that it returned. */
 export function* observationsOf(op: Operation): Generator<{ readonly key: string; readonly seen: Seen | null }> {
   const output = outputOf(op);
   if (output === null) return;
@@ -115,7 +117,7 @@ export function* observationsOf(op: Operation): Generator<{ readonly key: string
   }
 }
 
-/** Unsigned and bytewise, as the store orders its keys: JavaScript's `<` differs for text beyond U+FFFF. */
+/** Compares keys bytewise, as the store does. JavaScript's `<` differs for characters beyond U+FFFF. */
 export function compareKeys(a: string, b: string): number {
   return Buffer.compare(Buffer.from(a), Buffer.from(b));
 }
@@ -124,7 +126,7 @@ export function isWithin(range: KeyRange, key: string): boolean {
   return compareKeys(key, range.first) >= 0 && (range.end === '' || compareKeys(key, range.end) < 0);
 }
 
-/** The part of `keys`, which is sorted, that lies within a range. */
+/** Returns the elements of the sorted `keys` that lie within the range. */
 export function keysWithin(range: KeyRange, keys: readonly string[]): readonly string[] {
   const first = lowerBound(keys, range.first);
   return keys.slice(first, range.end === '' ? keys.length : Math.max(first, lowerBound(keys, range.end)));
@@ -140,7 +142,7 @@ function lowerBound(keys: readonly string[], key: string): number {
   return from;
 }
 
-/** Every key that a history names, sorted. */
+/** Returns all keys that appear in a history, sorted. */
 export function allKeys(history: History): string[] {
   const keys = new Set<string>();
   for (const op of history) {

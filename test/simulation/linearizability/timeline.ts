@@ -1,31 +1,31 @@
-// What the revisions alone say of each key: who wrote it when, as far as it was told.
+// The writes to each key, ordered by revision where that is known.
 import type { Change, Operation, Seen } from './history.js';
 import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';
 
-/** What a write leaves behind at one key, if it takes effect. */
+/** The effect of a write on one key, if the write is applied. */
 interface Effect {
   readonly leaves: 'an entry' | 'no entry' | 'either';
-  /** The value of the entry; null: that depends on what was there. */
+  /** The resulting value, or null if it depends on the previous value. */
   readonly value: string | null;
-  /** Can the entry that it leaves have this value? */
+  /** Returns whether the write can result in this value. */
   fits(value: string): boolean;
 }
 
-/** A write at one key. */
+/** A write to one key. */
 export interface Stroke extends Effect {
   readonly task: Task;
-  /** 0: not known; it may have happened at any time after its call, if its outcome is unknown: or never. */
+  /** Zero if the revision is not known. */
   readonly revision: number;
 }
 
-/** The writes of one key. */
+/** The writes to one key. */
 export class Timeline {
-  /** Of known revision, by it. */
+  /** The writes with a known revision, in revision order. */
   readonly #points: Stroke[] = [];
   readonly #loose: Stroke[] = [];
   readonly #byValue = new Map<string, Stroke[]>();
-  readonly #vague: Stroke[] = []; // leave an entry, of a value that depends
-  readonly #emptying: Stroke[] = []; // may leave none
+  readonly #vague: Stroke[] = []; // writes whose result depends on the previous value
+  readonly #emptying: Stroke[] = []; // writes that may leave the key absent
 
   add(stroke: Stroke): void {
     (stroke.revision > 0 ? this.#points : this.#loose).push(stroke);
@@ -34,12 +34,12 @@ export class Timeline {
     else this.#byValue.set(stroke.value, [...(this.#byValue.get(stroke.value) ?? []), stroke]);
   }
 
-  /** Once all are there. */
+  /** Must be called after the last `add`. */
   sort(): void {
     this.#points.sort((a, b) => a.revision - b.revision);
   }
 
-  /** All whose own effect can be what was shown, whatever its revision. */
+  /** Returns all writes that can have produced the observed entry, regardless of its revision. */
   able(seen: Seen | null): readonly Stroke[] {
     if (seen === null) return this.#emptying;
     const { value } = seen;
@@ -47,13 +47,13 @@ export class Timeline {
     return [...(this.#byValue.get(value) ?? []), ...this.#vague].filter((each) => each.fits(value));
   }
 
-  /** The write of this revision, if it is one on the key. */
+  /** Returns the write with this revision, if it changed the key. */
   at(revision: number): Stroke | undefined {
     const point = this.#points[this.#firstFrom(revision)];
     return point?.revision === revision ? point : undefined;
   }
 
-  /** The first write behind `revision` that certainly took effect on the key. */
+  /** Returns the first write after `revision` that certainly changed the key. */
   nextSure(revision: number): Stroke | undefined {
     let at = this.#firstFrom(revision + 1);
     while (this.#points[at]?.leaves === 'either') at++;
@@ -77,7 +77,7 @@ const NO_TIMELINE = new Timeline();
 export class Timelines {
   readonly #lines = new Map<string, Timeline>();
 
-  /** @param keys - all of the history, sorted */
+  /** @param keys - All keys of the history, sorted. */
   constructor(tasks: readonly Task[], keys: readonly string[]) {
     for (const task of tasks) {
       if (task.silent) continue;

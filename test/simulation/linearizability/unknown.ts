@@ -1,52 +1,58 @@
-// Writes whose outcome nobody knows, before the search: some were seen, and some were never seen and may be forgotten.
+// Analyzes writes with unknown outcome before the search: constrains those that were observed, and drops irrelevant
+// ones.
 //
-// Each unknown write doubles what the search has to try, for the rest of the history, unless more is known of it. Marks
-// tell: the values that puts and appends of one key write, where each is told apart from all others in whatever is read.
+// Each unknown write doubles the search space for the rest of the history, unless more is known about it. The analysis
+// uses tokens: the values of a key's puts and appends, where these can be recognized in any value that is read.
 //
-// - Keys that are not appended to: a value is one mark.
-// - Keys that are: all marks end with the same character, which they
-//   hold nowhere else ('c3-17;'), so that a value falls into its marks in one way.
-// - Keys with increments: no marks.
+// - If a key has no appends, each value is one token.
+// - If it has appends, all tokens must end with the same character and contain it nowhere else ('c3-17;'). A value then
+//   splits into tokens in only one way.
+// - A key with increments has no tokens.
 //
-// Claim:   what is found out, and what is forgotten, change no verdict.
-// Why:     found: a mark that one operation alone writes is in an answer only if that write took effect before the answer
-//          did, so before its return; the revision of an entry is that of the write of its last mark; and of two marks of
-//          a value, the one in front was written first.
-//          forgotten: take a legal order in which the write stands, and let its stretch be the part of that order from it to
-//          the next put or delete of the key. An operation in the stretch that looks at the key finds the mark there; if it must
-//          then show or name it, it is not in the stretch, as nobody does. Where all that look are such (`weak` is false),
-//          nobody looks, and the same order without the write is legal, too.
-// Rests:   a write of unknown outcome may be left out of an order. One that reads a key before it changes others (a limit
-//          of deleteRange, `exists`) looks without showing, and makes the key weak.
-// Checked: the property test, against a search that knows nothing of this.
+// Claim:   neither the inferred constraints nor dropping a write changes the verdict.
+// Why:     Constraints: if a result contains a token with a single writer, that write took effect before the result's
+//          operation returned. An entry's revision is that of the write of its last token. The tokens of a value
+//          were written in the order in which they appear.
+//          Dropping: take a legal order that includes the write, and the stretch from it to the key's next put or
+//          delete. Any operation in that stretch that reads the key finds the token. If all reads of the key reveal
+//          or name its value (`hasOpaqueRead` is false) and none has the token, the stretch contains no read. The
+//          order is then also legal without the write.
+// Assumes: an unknown write may be omitted from an order. An operation that depends on a key without revealing its
+//          value (a deleteRange with a limit, an `exists` condition) sets `hasOpaqueRead`.
+// Tested:  linearizability-random.test.ts, against a search that does not use this analysis.
 import type { Condition, Operation } from './history.js';
 import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
 
 const NUL = '\0';
 
 interface KeyFacts {
-  /** null: written by more than one operation, or twice. */
+  /** The writer of each token. Null if the token is written more than once. */
   readonly writers: Map<string, Task | null>;
-  /** Marks that answers showed, and before which place in the order of events; Infinity: that somebody named. */
+  /**
+   * For each observed token, the earliest event position by which it was observed. Infinity if a condition only named
+   * it.
+   */
   readonly seen: Map<string, number>;
-  /** Somebody looked at the key without showing its value. */
+  /** Whether some operation depended on the key without revealing its value. */
   weak: boolean;
   appended: boolean;
   incremented: boolean;
-  /** No mark has a NUL. */
+  /** Whether no token contains a NUL character. */
   isText: boolean;
-  /** What ends each mark; null: they have nothing in common. */
+  /** The character that ends every token. Null if there is no such character, and empty before the first token. */
   end: string | null;
 }
 
 export interface Settled {
-  /** Those that are left. */
+  /** The tasks that were not dropped. */
   readonly tasks: readonly Task[];
-  /** Another value for one that nobody showed or named: the same for all such of one length. Else the value itself. */
+  /** Maps all equivalent unobserved values to one placeholder, and returns any other value unchanged. */
   readonly plain: (key: string, value: string) => string;
 }
 
-/** Finds out what the marks tell of each task (`until`, `told`, `after`, `sawOnce`), and of values. */
+/**
+ * Analyzes the tokens, and updates each task's `effectiveBy`, `knownRevision`, `predecessors` and `uniqueValuesSeen`.
+ */
 export function settleUnknown(tasks: readonly Task[], keys: readonly string[]): Settled {
   const facts = factsOf(tasks, keys);
   for (const task of tasks) {
@@ -63,12 +69,12 @@ export function settleUnknown(tasks: readonly Task[], keys: readonly string[]): 
   return { tasks: tasks.filter((task) => !isForgettable(task, facts)), plain };
 }
 
-// SAFETY: values that nobody saw are taken for one another.
-// Claim:   it changes no verdict, and unknown writes of such values over such a value are seen to change nothing.
-// Why:     no answer shows them and no condition names them, so that a store answers the same whichever of them it holds;
-//          except for the length that appends tell, which is kept.
-// Rests:   no mark begins with NUL, which stands for what was left out.
-// Checked: the property test.
+// SAFETY: unobserved values are treated as equal, so that overwriting one with another does not change the state.
+// Claim:   this does not change the verdict.
+// Why:     no result reveals them and no condition names them, so the store responds the same for any of them. The
+//          exception is the length that an append returns, which the placeholder preserves.
+// Assumes: no token starts with NUL, the placeholder character.
+// Tested:  linearizability-random.test.ts
 function plainOf(fact: KeyFacts | undefined, value: string): string {
   const marks = fact === undefined || !fact.isText ? null : marksOf(fact, value);
   if (fact === undefined || marks === null) return value;
@@ -105,7 +111,7 @@ function factsOf(tasks: readonly Task[], keys: readonly string[]): Map<string, K
 function noteWrites(task: Task, of: (key: string) => KeyFacts): void {
   for (const change of changesOf(task.op.input)) {
     const fact = of(keyOfChange(change));
-    if ('increment' in change) fact.incremented = true; // refused or not: it looks at the value without showing it
+    if ('increment' in change) fact.incremented = true; // even a rejected increment depends on the value
     if (task.silent) continue;
     if (!('value' in change)) continue;
     fact.writers.set(change.value, fact.writers.has(change.value) ? null : task);
@@ -118,7 +124,7 @@ function noteWrites(task: Task, of: (key: string) => KeyFacts): void {
   }
 }
 
-/** The keys whose presence had a part in what the operation did or said, without their values being shown. */
+/** Yields the keys on which the operation's effect or result depended, but whose values it did not reveal. */
 function* looksWeaklyAt(task: Task, told: IsTold, keys: readonly string[]): Generator<string> {
   const { op, output } = task;
   const { input } = op;
@@ -134,14 +140,14 @@ function* looksWeaklyAt(task: Task, told: IsTold, keys: readonly string[]): Gene
   }
 }
 
-/** Does the condition hold only for entries of writes that are known, or for none? */
+/** Returns whether the condition can hold only for an absent key, or for the entry of an identified write. */
 function excludesOthers(condition: Condition, told: IsTold): boolean {
   if ('exists' in condition) return !condition.exists;
   if ('revision' in condition) return told(condition.key, condition.revision);
-  return true; // by value: it names the mark
+  return true; // a value condition names its tokens
 }
 
-/** The marks of a value, in their order; null where they cannot be told apart. */
+/** Splits a value into its tokens. Returns null if the key's tokens cannot be recognized. */
 function marksOf(fact: KeyFacts, value: string): string[] | null {
   if (fact.incremented) return null;
   if (!fact.appended) return [value];
@@ -152,7 +158,10 @@ function marksOf(fact: KeyFacts, value: string): string[] | null {
     .map((mark) => mark + fact.end);
 }
 
-/** From the last mark to the first, as far as that is news: of a mark that is written once, what stands before it never changes. */
+/**
+ * Records an observed value, from its last token to its first. Stops at a token with a single writer that was observed
+ * earlier, because the tokens before such a token never change.
+ */
 function noteSeen(fact: KeyFacts | undefined, by: Task, value: string, revision: number): void {
   const marks = fact === undefined ? null : marksOf(fact, value);
   if (fact === undefined || marks === null) return;
@@ -173,13 +182,13 @@ function noteSeen(fact: KeyFacts | undefined, by: Task, value: string, revision:
   }
 }
 
-/** Can the key have had this value in one stretch of time alone? It ends with a mark that is written once. */
+/** Returns whether the key can have had this value only once, which holds if its last token has a single writer. */
 function comesOnce(fact: KeyFacts | undefined, value: string): boolean {
   const last = fact === undefined ? undefined : marksOf(fact, value)?.at(-1);
   return last !== undefined && (fact?.writers.get(last) ?? null) !== null;
 }
 
-/** A value that a condition names may be what it found. */
+/** Records a value that a condition names, since the condition may have matched it. */
 function noteCondition(fact: KeyFacts | undefined, by: Task, condition: Condition): void {
   if (fact === undefined || !('value' in condition)) return;
   if (by.output !== null && !by.silent) noteSeen(fact, by, condition.value, 0);
@@ -198,7 +207,7 @@ function isForgettable(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolea
   return !fact.seen.has(input.value);
 }
 
-/** Two unknown writes of this text do the same, whichever of them happens. */
+/** Returns a string that is equal for two unknown writes if they are interchangeable. */
 export function textOfUnknown(op: Operation): string {
   return JSON.stringify(op.input);
 }

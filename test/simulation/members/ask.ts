@@ -6,7 +6,7 @@ import type { Replica } from '../replica.js';
 
 const PATIENCE_MS = 2_000;
 
-/** Asks the leader for a change of members. `done` is called as by `askAt`. */
+/** Sends a membership request to the leader. Calls `done` once, with null after a timeout. */
 export function ask(
   stage: Stage,
   request: MembersRequest,
@@ -20,8 +20,8 @@ export function ask(
 }
 
 /**
- * Gives a node a frame of a client. `done` is called once, with null when there is no answer in time; from then on nobody wants it any
- * more.
+ * Delivers a client frame to a node. Calls `done` once, with null after a timeout, and then treats the connection as
+ * closed.
  */
 export function askAt(
   stage: Stage,
@@ -41,9 +41,10 @@ export function askAt(
       return alive;
     },
     reply: (answer: Uint8Array): void => {
-      // What a process says while it ends may come before its storage is closed, or not: no seed decides that.
+      // Ignore responses from a stopping process. They race with the closing of its storage, which is not
+      // deterministic.
       const isEnding = to?.node == null;
-      if (answer[0] !== FRAME.leader && !isEnding) finish(answer); // that is told, not asked for
+      if (answer[0] !== FRAME.leader && !isEnding) finish(answer); // a leader frame is only a notification
     },
   };
   to?.clock?.poll(() => to.node?.service.handle(frame, asker));

@@ -1,5 +1,5 @@
-// Somebody who has another machine take the place of each one whose disk was emptied, as docs/operations.md says: it joins, and
-// `eraft node replace` has it vote in place of the lost one, whose shards go elsewhere first.
+// Simulates an operator who replaces nodes whose disks were wiped, following docs/operations.md. A new node joins, and
+// `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
 import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Stage } from '../faults/stage.js';
@@ -7,7 +7,7 @@ import { ask } from './ask.js';
 import type { Operator, OperatorOptions } from './operator.js';
 
 const LOOK_MS = 1_000;
-/** Shards move two at a time. */
+/** Long, because shards move only two at a time. */
 const PATIENCE_MS = 10_000;
 
 export class Caretaker {
@@ -15,7 +15,7 @@ export class Caretaker {
   readonly #operator: Operator;
   #isAsking = false;
 
-  /** @param operator - who has machines join */
+  /** @param membershipChanger - Used to add the new nodes. */
   constructor(options: OperatorOptions, operator: Operator) {
     this.#o = options;
     this.#operator = operator;
@@ -29,12 +29,14 @@ export class Caretaker {
     });
   }
 
-  /** May there be other members at any moment? */
+  /** Whether a membership change may be in progress. */
   get isChanging(): boolean {
     return this.#isAsking || this.#operator.newcomers.waiting > 0;
   }
 
-  /** Does nothing live any more on a node whose disk was emptied? It stays a member only if a lost shard names it. */
+  /**
+   * Whether no live shard remains on a wiped node. Such a node stays a member only if a lost shard has a replica on it.
+   */
   get isDone(): boolean {
     const { stage } = this.#o;
     const conf = confOf(stage);
@@ -50,14 +52,14 @@ export class Caretaker {
     const { stage, retire, note, chance } = this.#o;
     const emptied = stage.replicas.find((replica) => replica.emptied && replica.opening === null);
     if (emptied !== undefined) {
-      note(`replica ${emptied.id} is given up, as its disk was emptied`);
+      note(`node ${emptied.id} is decommissioned because its disk was wiped`);
       stage.task(() => retire(emptied));
       return;
     }
     const conf = confOf(stage);
     if (conf === null || this.#isAsking || this.isDone) return;
     const lost = this.#lostOf(conf);
-    // Nobody can join as long as there is a member that the leader has never met: it says that this one has to be removed first.
+    // The leader rejects joins while a member has never connected, so that member must be removed first.
     const unmet = lost.find((id) => conf.members.get(id)?.uid === null);
     if (unmet !== undefined) this.#ask({ what: 'remove', id: unmet });
     if (unmet !== undefined || this.#operator.newcomers.waiting > 0) return;
@@ -71,7 +73,7 @@ export class Caretaker {
   #ask(wish: MembersRequest): void {
     const { stage, note } = this.#o;
     this.#isAsking = true;
-    note(`asked: ${JSON.stringify(wish)}`);
+    note(`membership request: ${JSON.stringify(wish)}`);
     const done = (became: string): void => {
       this.#isAsking = false;
       note(`${JSON.stringify(wish)}: ${became}`);
@@ -80,13 +82,13 @@ export class Caretaker {
     ask(
       stage,
       wish,
-      (answer) => done(answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no answer')),
+      (answer) => done(answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no response')),
       PATIENCE_MS,
     );
   }
 }
 
-/** As the leader has committed it. */
+/** Returns the leader's committed membership, or null if there is no leader. */
 function confOf({ cluster }: Stage): GroupConf | null {
   const leader = cluster.leader();
   return leader === 0 ? null : (cluster.process(leader).host?.membership.conf ?? null);

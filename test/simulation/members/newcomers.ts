@@ -7,10 +7,10 @@ import { ask } from './ask.js';
 
 const RETRY_MS = 100;
 
-/** Machines that ask the cluster to take them in, as long as it takes. */
+/** Creates joining nodes, and retries their join requests until they succeed or are cancelled. */
 export class Newcomers {
   readonly #stage: Stage;
-  /** How to end the wait of those that were not answered yet. */
+  /** The nodes that wait for a response, each with a function that aborts its join. */
   readonly #waiting = new Map<Replica, (error: EraftError) => void>();
   #onAsk = (): void => undefined;
 
@@ -22,13 +22,13 @@ export class Newcomers {
     return this.#waiting.size;
   }
 
-  /** An empty machine at this place, which joins when it is started. */
+  /** Adds a node with an empty disk on this machine. It joins when it starts. */
   add(place: number): Replica {
     const replica: Replica = this.#stage.cluster.add((newcomer) => this.#join(replica, newcomer), place);
     return replica;
   }
 
-  /** Resolves when a replica is open; or waits for the cluster, for which time has to go on. */
+  /** Resolves when the node has started, or when it waits for a join response, which needs virtual time to advance. */
   openOrWaiting(opening: Promise<void>): Promise<void> {
     const asked = new Promise<void>((resolve) => {
       this.#onAsk = resolve;
@@ -36,8 +36,8 @@ export class Newcomers {
     return Promise.race([opening, asked]);
   }
 
-  /** It does not wait any more, and may have been taken in or not. */
-  dismiss(replica: Replica, why = new EraftError('ERAFT_UNAVAILABLE', 'this machine is needed elsewhere')): void {
+  /** Aborts a node's join. The cluster may or may not have added the node. */
+  dismiss(replica: Replica, why = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join')): void {
     this.#waiting.get(replica)?.(why);
   }
 

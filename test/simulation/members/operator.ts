@@ -1,8 +1,8 @@
-// Somebody who changes the members of the cluster all the time, whatever the weather: machines join, take the place of others, and
-// leave; others lead; and what has left comes back at times with its old disk.
+// Simulates an operator who changes the membership continually, even during faults. Nodes join, replace others and are
+// removed, leadership is transferred, and removed nodes sometimes restart with their old disks.
 //
-// It does nothing that the documentation warns of: as long as a disk is lost, nobody else is sent away. So whatever the cluster
-// does not recover from is a defect.
+// It follows the documented rules: while a member's disk is lost, no intact member is removed. A failure to recover is
+// therefore a bug.
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Chance } from '../../../ts/simulation/chance.js';
@@ -11,18 +11,18 @@ import type { Replica } from '../replica.js';
 import { ask } from './ask.js';
 import { Newcomers } from './newcomers.js';
 
-/** Machines besides those that the cluster began with. */
+/** The number of machines that are available in addition to the initial ones. */
 const SPARE_PLACES = 2;
 
 export interface OperatorOptions {
   readonly stage: Stage;
   readonly chance: Chance;
-  /** Where the cluster began: there clients look for it, so somebody has to stay. */
+  /** The machines of the initial cluster. Clients connect to these, so at least one must keep a member. */
   readonly places: readonly number[];
-  /** Mean time between two changes; ms. 0: the members stay as they are. */
+  /** The mean time between changes. Zero disables them. */
   readonly everyMs: number;
   readonly start: (replica: Replica) => void;
-  /** It is down, and never comes back. */
+  /** Stops the node permanently. */
   readonly retire: (replica: Replica) => Promise<void>;
   readonly note: (text: string) => void;
 }
@@ -42,12 +42,12 @@ export class Operator {
     if (this.#o.everyMs > 0) this.#next();
   }
 
-  /** Nothing new from now on; what was begun goes on. */
+  /** Stops making new changes. Those in progress continue. */
   stop(): void {
     this.#isStopped = true;
   }
 
-  /** May there be other members at any moment? */
+  /** Whether a membership change may be in progress. */
   get isChanging(): boolean {
     const { everyMs, stage } = this.#o;
     return everyMs > 0 && (this.#underWay > 0 || stage.cluster.leader() === 0);
@@ -83,26 +83,26 @@ export class Operator {
     return all.find((place) => !taken.has(place)) ?? 0;
   }
 
-  /** Has an empty machine join. @returns false when there is no place for one */
+  /** Starts a joining node. Returns false if no machine is free. */
   add(): boolean {
     const { start, note, chance, stage } = this.#o;
     const place = this.#freePlace();
     if (place === 0) return false;
     const replica = this.newcomers.add(place);
-    note(`a machine joins at place ${place}`);
+    note(`a new node joins on machine ${place}`);
     start(replica);
     if (chance.chance(0.1)) stage.later(span(stage), () => this.newcomers.dismiss(replica));
     return true;
   }
 
-  /** It belongs to the cluster no more: it is started anew with its old disk, or its place becomes free. */
+  /** Restarts a removed node with its old disk, or decommissions it to free its machine. */
   #clear(replica: Replica): void {
     const { chance, stage, retire, note } = this.#o;
     if (chance.chance(0.3)) {
       stage.fell(replica, chance.pick(['power', 'process']), span(stage));
       return;
     }
-    note(`replica ${replica.id} is gone for good`);
+    note(`node ${replica.id} is decommissioned`);
     stage.task(() => retire(replica));
   }
 
@@ -132,10 +132,10 @@ export class Operator {
   #ask(wish: MembersRequest | null): void {
     if (wish === null) return;
     this.#underWay++;
-    this.#o.note(`asked: ${JSON.stringify(wish)}`);
+    this.#o.note(`membership request: ${JSON.stringify(wish)}`);
     ask(this.#o.stage, wish, (answer) => {
       this.#underWay--;
-      const became = answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no answer');
+      const became = answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no response');
       this.#o.note(`${JSON.stringify(wish)}: ${became}`);
       if (answer?.kind === 'members') this.#o.stage.report({ event: 'membership-changed', what: wish.what });
     });

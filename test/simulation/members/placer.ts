@@ -1,4 +1,5 @@
-// Somebody who splits shards and moves them all the time, whatever the weather, and asks any node for it.
+// Simulates an operator who splits and moves shards continually, even during faults, by sending requests to random
+// nodes.
 
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
@@ -20,18 +21,18 @@ const AGAIN_MS = 200;
 export interface PlacerOptions {
   readonly stage: Stage;
   readonly chance: Chance;
-  /** Mean time between two requests; ms. 0: there is one shard, which stays where it is. */
+  /** The mean time between requests. Zero disables them, so that there is only one shard. */
   readonly everyMs: number;
-  /** Over these, shards split by themselves too. */
+  /** The thresholds for automatic splits. */
   readonly limits: SplitLimits;
-  /** Where a shard may begin. */
+  /** The keys at which a shard may be split. */
   readonly keys: readonly string[];
   readonly note: (text: string) => void;
 }
 
 export class Placer {
   readonly #o: PlacerOptions;
-  /** As somebody told it last. */
+  /** The shard map from the most recent response. */
   #known: Configuration = { number: 0, shards: [] };
   #underWay = 0;
   #isStopped = false;
@@ -40,7 +41,7 @@ export class Placer {
     this.#o = options;
   }
 
-  /** Knows nothing of the cluster yet. */
+  /** Starts sending requests, with an empty shard map. */
   start(): void {
     this.#isStopped = false;
     this.#known = { number: 0, shards: [] };
@@ -60,7 +61,7 @@ export class Placer {
     });
   }
 
-  /** Nothing new from now on; what was begun goes on. */
+  /** Stops sending new requests. Those in progress continue. */
   stop(): void {
     this.#isStopped = true;
   }
@@ -107,7 +108,7 @@ export class Placer {
     const what = JSON.stringify(wish);
     const to = chance.pick(stage.replicas);
     this.#underWay++;
-    note(`asked ${to.id}: ${what}`);
+    note(`placement request to node ${to.id}: ${what}`);
     askAt(stage, to, encodePlacementRequest(wish), (answer) => {
       this.#underWay--;
       const kind = answer?.[0] ?? 0;

@@ -1,10 +1,10 @@
-// A store of several shards as a client may observe it: groups that split, and nodes that hear of it late.
+// A fake sharded store for client tests. Its groups can split, and it can serve an outdated shard map.
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/loans.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { type Applied, type Asked, Model } from './model.js';
 
-/** [first, end) as text; an empty end is the end. */
+/** The key range [first, end). An empty `end` means that the range has no upper bound. */
 interface Bounds {
   readonly first: string;
   readonly end: string;
@@ -12,11 +12,11 @@ interface Bounds {
 
 export class FakeCluster {
   readonly groups = new Map<number, Model>();
-  /** All that was applied, in the order in which it was. */
+  /** The commands that all groups have applied, in order. */
   readonly applied: Applied[] = [];
-  /** The map after each change. */
+  /** Every version of the shard map, oldest first. */
   readonly maps: ShardMap[] = [];
-  /** So many changes the node that answers has not heard of. */
+  /** The number of versions by which the served shard map lags the current one. */
   behind = 0;
   readonly #bounds = new Map<number, Bounds | null>();
 
@@ -29,17 +29,19 @@ export class FakeCluster {
     const { kind, group, request } = readFrameHeader(frame);
     if (kind === FRAME.shards) {
       const known = this.maps[Math.max(0, this.maps.length - 1 - this.behind)];
-      if (known === undefined) throw new Error('no map');
+      if (known === undefined) throw new Error('the fake cluster has no shard map');
       return encodeShardMap(known, 1, request);
     }
     const model = this.groups.get(group);
-    if (model === undefined) throw new Error(`a frame for group ${group}, which never was`);
+    if (model === undefined) throw new Error(`received a frame for unknown group ${group}`);
     return kind === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide'
       ? this.#atHome(model, frame)
       : model.handle(frame);
   }
 
-  /** The keys come and go within one moment. */
+  /**
+   * Runs a cross-shard batch atomically: moves its keys to the coordinator, executes it there and moves the keys back.
+   */
   #atHome(home: Model, frame: Uint8Array): Uint8Array {
     const keys = [...decodeBatchKeys(frameBody(frame)).keys()];
     const ownerOf = (key: string): Model => this.groups.get(this.groupOf(key)) ?? home;
@@ -49,18 +51,20 @@ export class FakeCluster {
     return answer;
   }
 
-  /** Who has the key now. */
+  /** Returns the group that currently owns `key`. */
   groupOf(key: string): number {
     for (const [group, bounds] of this.#bounds) if (bounds !== null && isIn(bounds, key)) return group;
-    throw new Error(`nobody has ${key}`);
+    throw new Error(`no group owns key ${key}`);
   }
 
-  /** Of the entry with this key. */
+  /** Returns the revision of `key`, or undefined if the key does not exist. */
   revisionOf(key: string): number | undefined {
     return this.groups.get(this.groupOf(key))?.state.get(Buffer.from(key).toString('hex'))?.revision;
   }
 
-  /** New groups begin at these keys. The first time group 1 gives everything away before. */
+  /**
+   * Splits shards so that a group starts at each of `keys`. The first call first moves all keys out of the meta group.
+   */
   split(...keys: string[]): void {
     if (this.#bounds.get(1) !== null) this.#move(1, '');
     for (const key of keys) {
@@ -73,7 +77,7 @@ export class FakeCluster {
   #move(parent: number, key: string): void {
     const from = this.groups.get(parent);
     const bounds = this.#bounds.get(parent);
-    if (from === undefined || !bounds) throw new Error(`group ${parent} has no keys`);
+    if (from === undefined || !bounds) throw new Error(`cannot split group ${parent}: it has no key range`);
     this.#bounds.set(parent, key === '' ? null : { ...bounds, end: key });
     const child = this.#open(this.groups.size + 1, { first: key, end: bounds.end });
     child.revision = from.revision;
@@ -113,7 +117,7 @@ function isIn({ first, end }: Bounds, key: string): boolean {
   return key >= first && (end === '' || key < end);
 }
 
-/** As the engine judges it: whatever reaches beyond the bounds is not here. */
+/** Mirrors the storage engine's check: a group rejects a request that reaches outside its bounds. */
 function owns(bounds: Bounds | null, asked: Asked): boolean {
   if (bounds === null) return false;
   if ('keys' in asked) return asked.keys.every((key) => key.length === 0 || isIn(bounds, Buffer.from(key).toString()));

@@ -1,4 +1,5 @@
-// A replicated store as a client may observe it: one log, one map, the session table. Frames in, frames out.
+// An in-memory model of one Raft group for client tests: a log, a key-value map and a session table. It takes request
+// frames and returns response frames.
 
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
@@ -29,44 +30,47 @@ interface Session {
 
 type State = Map<string, Stored>;
 
-/** One command as it was applied. */
+/** A command that the model has applied. */
 export interface Applied {
   readonly revision: number;
   readonly kind: number;
   readonly key: string;
   readonly value: string;
   readonly number: number;
-  /** False: a deletion that found nothing. */
+  /** False for a range deletion that matched no keys. */
   readonly changed: boolean;
 }
 
-/** What a frame asks for: keys, or a range whose empty ends are the very first and last key. */
+/**
+ * The keys or the key range that a request addresses. An empty `first` or `end` leaves the range unbounded on that
+ * side.
+ */
 export type Asked = { readonly keys: readonly Uint8Array[] } | { readonly first: Uint8Array; readonly end: Uint8Array };
 
 export class Model {
   state: State = new Map();
   readonly sessions = new Map<number, Session>();
   readonly applied: Applied[];
-  /** Whether this group has all that is asked for. */
+  /** Returns whether this group owns all requested keys. */
   owns: (asked: Asked) => boolean = () => true;
   readonly views = new Map<number, State>();
   revision = 0;
-  /** Reads leave values out when an answer would be larger. */
+  /** A read omits the values that would make its response larger than this. */
   answerBytesMax: number = LIMITS.clientFrameBytesMax;
   pageEntriesMax: number = LIMITS.scanPageEntriesMax;
   #view = 1000;
 
-  /** @param applied - takes what is applied, in order; several groups may share one */
+  /** @param applied - Receives the applied commands in order. Several groups may share one array. */
   constructor(applied: Applied[] = []) {
     this.applied = applied;
   }
 
-  /** The answer to one frame. */
+  /** Handles one request frame and returns the response frame. */
   handle(frame: Uint8Array): Uint8Array {
     const { kind, request } = readFrameHeader(frame);
     const body = frameBody(frame);
     if (!this.#hasAll(kind, body))
-      return encodeError(new EraftError('ERAFT_NOT_HERE', 'another group has some of these keys'), 1, request);
+      return encodeError(new EraftError('ERAFT_NOT_HERE', 'some of these keys belong to another shard'), 1, request);
     if (kind === FRAME.write) return frameOf(FRAME.written, 1, request, 0, this.write(body));
     if (kind === FRAME.read) return frameOf(FRAME.values, 1, request, 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
@@ -81,7 +85,10 @@ export class Model {
     return encodeError(new EraftError('ERAFT_BAD_REQUEST', `kind ${kind}`), 1, request);
   }
 
-  /** Of reads: a batch of writes is judged in its place in the log. A pinned view keeps what it was opened with. */
+  /**
+   * Checks key ownership for reads and scans. Writes are checked when they are applied, in log order. A scan of an
+   * existing read snapshot always passes, because the snapshot keeps the range that it was opened with.
+   */
   #hasAll(kind: number, body: Uint8Array): boolean {
     if (kind === FRAME.read) return this.owns({ keys: decodeReadKeys(body) });
     if (kind !== FRAME.scan) return true;
@@ -89,7 +96,7 @@ export class Model {
     return ask.snapshot > 1 || this.owns(ask);
   }
 
-  /** Applies a CommandBatch, as its entry in the log would be. */
+  /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
   write(body: Uint8Array): Uint8Array {
     const head = decodeBatchHead(body);
     const commands = decodeCommands(body);
@@ -120,7 +127,7 @@ export class Model {
   }
 
   #has({ kind, key, value }: DecodedCommand): boolean {
-    if (kind === COMMAND.transact) return true; // its parts tell
+    if (kind === COMMAND.transact) return true; // its conditions and operations are checked separately
     return this.owns(kind === COMMAND.deleteRange ? { first: key, end: value } : { keys: [key] });
   }
 
@@ -233,7 +240,7 @@ export class Model {
       this.views.set(snapshot, new Map(this.state));
     }
     const state = snapshot === 0 ? this.state : this.views.get(snapshot);
-    if (state === undefined) return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such view'), 1, request);
+    if (state === undefined) return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), 1, request);
     const range = sorted(state, ask.first, ask.end);
     if (ask.reverse) range.reverse();
     const page = range.slice(0, Math.min(ask.limit, this.pageEntriesMax));
@@ -287,6 +294,6 @@ function hex(bytes: Uint8Array): string {
 
 function at<T>(list: readonly T[], index: number): T {
   const item = list[index];
-  if (item === undefined) throw new Error(`no item ${index}`);
+  if (item === undefined) throw new Error(`no item at index ${index}`);
   return item;
 }

@@ -1,4 +1,4 @@
-// Time that moves only when a test says so.
+// A `Clock` for client tests. Time advances only when the test calls `advance`.
 import type { Clock, Timer } from '../../../ts/base/clock.js';
 
 interface Alarm {
@@ -31,13 +31,13 @@ export class VirtualClock implements Clock {
     return this.#alarms.size;
   }
 
-  /** Ends this turn alone: what it sends is on its way, and not answered. */
+  /** Ends only the current turn. Requests that the turn sends are then in flight, and have no response yet. */
   async endTurn(): Promise<void> {
     for (const run of this.#turn.splice(0)) run();
     await Promise.resolve();
   }
 
-  /** Ends turns until none is asked for and every promise has settled what it could. Time stands still. */
+  /** Ends turns until no end-of-turn callback or microtask is pending. Does not advance time. */
   async settle(): Promise<void> {
     do {
       for (const run of this.#turn.splice(0)) run();
@@ -45,7 +45,7 @@ export class VirtualClock implements Clock {
     } while (this.#turn.length > 0);
   }
 
-  /** Lets `ms` pass, alarm by alarm. */
+  /** Advances time by `ms`, and fires the timers that become due in order. */
   async pass(ms: number): Promise<void> {
     const end = this.#now + ms;
     await this.settle();

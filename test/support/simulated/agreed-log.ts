@@ -1,15 +1,16 @@
-// What the replicas of a scenario have in their logs, and what they have agreed upon: seen at the border of the storage.
+// An oracle for the Raft scenarios. It intercepts each node's storage calls to record the entries that are written and
+// applied, and checks Log Matching and State Machine Safety.
 import assert from 'node:assert/strict';
 import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
 import { RECORD_HEADER_BYTES, type Storage } from '../../../ts/storage/index.js';
 
-/** A record: index and term name it, in every log and at any time. */
+/** Identifies a log entry across all replicas. */
 export interface Place {
   readonly index: number;
   readonly term: number;
 }
 
-/** Of a RaftNode. */
+/** The part of `RaftNode` that the oracle reads. */
 interface KnownLog {
   readonly firstIndex: number;
   termAt(index: number): number;
@@ -20,42 +21,41 @@ interface Content {
   readonly values: readonly string[];
 }
 
-const VALUE = /<#\d+#>/g; // as Lab.propose makes them
+const VALUE = /<#\d+#>/g; // the format of the values that `RaftHarness.propose` writes
 
 export class AgreedLog {
-  readonly #contents = new Map<string, Content>(); // `index/term`
-  readonly #places = new Map<string, Place>(); // value to where it was proposed
-  readonly #terms = new Map<number, number>(); // index to the term of what some replica has applied there
-  readonly #applied = new Map<number, number>(); // replica to index
+  readonly #contents = new Map<string, Content>(); // keyed by `index/term`
+  readonly #places = new Map<string, Place>(); // proposed value -> the entry that contains it
+  readonly #terms = new Map<number, number>(); // index -> term of the entry applied at that index
+  readonly #applied = new Map<number, number>(); // node id -> applied index
 
-  /** Where a proposed value got its place, once it has one. */
+  /** Returns the id of the entry that contains `value`, or null if no node has written that entry yet. */
   placeOf(value: string): Place | null {
     return this.#places.get(value) ?? null;
   }
 
-  /** What is applied at `index`; nothing if no replica has applied that. */
+  /** Returns the values of the entry applied at `index`. Empty if no replica has applied that index. */
   valuesAt(index: number): readonly string[] {
     const term = this.#terms.get(index);
     return term === undefined ? [] : (this.#contents.get(`${index}/${term}`)?.values ?? []);
   }
 
-  /** Some replica has applied the record that carries this value. */
+  /** Returns whether any replica has applied the entry that contains `value`. */
   holds(value: string): boolean {
     const place = this.#places.get(value);
     return place !== undefined && this.#terms.get(place.index) === place.term;
   }
 
-  /** The last index that any replica has applied. */
+  /** The highest index that any replica has applied. */
   get last(): number {
     return Math.max(0, ...this.#terms.keys());
   }
 
-  /** How far `replica` has applied. */
   appliedBy(replica: number): number {
     return this.#applied.get(replica) ?? 0;
   }
 
-  /** `replica` has started with `storage`. `raft` knows the terms of the entries in its log, and where that begins. */
+  /** Starts observing `storage`. Call it each time the node starts. `raft` returns the node's current Raft core. */
   watch(replica: number, storage: Storage, raft: () => KnownLog): void {
     const { log, machine } = storage;
     this.#applied.set(replica, machine.applied(DEFAULT_GROUP));
@@ -75,7 +75,7 @@ export class AgreedLog {
     };
   }
 
-  /** Log matching: what has the same index and term is the same record, byte for byte. */
+  /** Log Matching: two entries with the same index and term must have the same checksum. */
   #written(slab: Uint8Array, start: number, end: number): void {
     const bytes = Buffer.from(slab.buffer, slab.byteOffset, slab.length);
     for (let at = start; at < end; ) {
@@ -88,14 +88,14 @@ export class AgreedLog {
         const values = bytes.toString('latin1', at + RECORD_HEADER_BYTES, payloadEnd).match(VALUE) ?? [];
         this.#contents.set(name, { checksum, values });
         for (const value of values) this.#places.set(value, place);
-      } else assert.equal(checksum, known.checksum, `two records are entry ${place.index} of term ${place.term}`);
+      } else assert.equal(checksum, known.checksum, `two different entries have index ${place.index} and term ${place.term}`);
       at = Math.ceil(payloadEnd / 8) * 8;
     }
   }
 
-  /** State-machine safety: at each index all apply the same record, each replica in order. */
+  /** State Machine Safety: all replicas must apply the same entry at each index. */
   #reached(replica: number, to: number, raft: KnownLog): void {
-    // What lies before the log came with a snapshot; the stores are compared at the end.
+    // Entries before `firstIndex` arrived in a snapshot. `RaftHarness.verify` covers them by checking the stores.
     const first = Math.max(this.appliedBy(replica) + 1, raft.firstIndex);
     this.#applied.set(replica, Math.max(this.appliedBy(replica), first - 1));
     for (let index = first; index <= to; index++) {

@@ -5,13 +5,16 @@ const PROPOSAL_PATIENCE_MS = 2_000;
 const PAUSE_MS = 50;
 
 export interface AgreementOptions {
-  /** Default true: propose again when there is no agreement within 2 s. */
+  /** Whether to propose again if the value is not applied within 2 s. Default: true. */
   readonly retry?: boolean;
-  /** Of the value, besides its name. */
+  /** The size of the written value, in addition to its key. */
   readonly bytes?: number;
 }
 
-/** One value on its way to being agreed upon: proposed at whoever leads, and at the next one if that comes to nothing. */
+/**
+ * Tries to get one write applied on a given number of replicas. Proposes it on a connected leader, and proposes a new
+ * write if that one times out.
+ */
 export class Agreement {
   readonly #lab: Lab;
   readonly #replicas: number;
@@ -27,14 +30,19 @@ export class Agreement {
     this.#giveUpAt = lab.now + PATIENCE_MS;
   }
 
-  /** @returns the index; 0: not yet. @throws when it has taken too long */
+  /**
+   * Checks for progress, and proposes if a proposal is due.
+   *
+   * @returns The entry's index once enough replicas have applied it, and 0 until then.
+   * @throws If the attempt has timed out.
+   */
   step(): number {
     const { now, log } = this.#lab;
     if (this.#proposal !== null && this.#lab.isOn(this.#proposal, this.#replicas))
       return log.placeOf(this.#proposal.value)?.index ?? 0;
     if (now < this.#nextAt) return 0;
     if (now > this.#giveUpAt || (this.#proposal !== null && this.#how.retry === false))
-      throw new Error(`no agreement of ${this.#replicas} replicas\n${this.#lab.sim.describe()}`);
+      throw new Error(`timed out waiting for ${this.#replicas} replicas to apply a proposal\n${this.#lab.sim.describe()}`);
     this.#proposal = this.#propose();
     this.#nextAt = now + (this.#proposal === null ? PAUSE_MS : PROPOSAL_PATIENCE_MS);
     return 0;

@@ -1,4 +1,4 @@
-// Client frames as a client would make them, and answers as it would read them.
+// Encodes request frames and decodes response frames, for tests that bypass the client.
 import type { EraftError } from '../../../ts/base/errors.js';
 import {
   COMMAND,
@@ -20,7 +20,7 @@ import {
 import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 
-/** Of all sessions that tests open with frames of their own. */
+/** The secret of every session that a test opens with these frames. */
 export const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 export interface Put {
@@ -106,7 +106,7 @@ export function readAnswer(frame: Uint8Array): Answer {
   return { kind: 'values', revision, values };
 }
 
-/** The error's code, or what it was instead of an error. */
+/** Returns the error code of an error response, and the `kind` of any other response. */
 export function codeOf(answer: Answer): string {
   return answer.kind === 'error' ? answer.error.code : answer.kind;
 }

@@ -1,8 +1,8 @@
-// The harness of the scenarios: replicas that ship, in virtual time, with the words that the scenarios are told in.
+// The harness of the Raft scenarios: production nodes with one Raft group, in virtual time.
 //
-// It goes back to the labs of MIT 6.824: `connect`, `crash`, `one`, `committedOn`, … Where those call Start(command) at a
-// server, `propose` writes at that very replica: nothing is forwarded, nothing is sent again. A crash is harder than
-// theirs: it is a power failure, and what was not synced is lost or torn.
+// It is modelled on the test harness of the MIT 6.824 labs. `propose` corresponds to their `Start(command)`: it writes
+// on one specific node, without forwarding or retries. `commitOne` corresponds to their `one`. A crash is harsher than
+// in the labs: it is a power failure, so unsynced writes are lost or torn.
 import assert from 'node:assert/strict';
 import type { PeerEvents } from '../../../ts/host/peers/events.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
@@ -20,7 +20,7 @@ export interface LabOptions {
   readonly options?: Partial<ReplicaOptions>;
 }
 
-/** A write that one replica took as the leader that it was, or took itself for. */
+/** A write that a node accepted while it considered itself the leader. */
 export interface Proposal {
   readonly value: string;
   readonly replica: number;
@@ -28,18 +28,18 @@ export interface Proposal {
   readonly request: number;
 }
 
-/** What the replicas have handed to the network, whatever became of it. */
+/** Counts the traffic that nodes have sent, including traffic that the network dropped. */
 export interface Traffic {
   readonly frames: number;
   readonly bytes: number;
   readonly messages: number;
-  /** Appends that did not fit what the follower held. */
+  /** Appends that a follower rejected because they did not match its log. */
   readonly refusals: number;
 }
 
 const NO_TRAFFIC: Traffic = { frames: 0, bytes: 0, messages: 0, refusals: 0 };
 
-/** Elections five times as often as by default: for scenarios that live on changes of leader. */
+/** Timeouts that are five times shorter than the defaults, for scenarios that need many leader changes. */
 export const QUICK_ELECTIONS: Partial<ReplicaOptions> = { electionTimeoutMs: 200, heartbeatIntervalMs: 20 };
 
 const PROPOSAL_DEADLINE_MS = 60_000;
@@ -49,13 +49,13 @@ export class Lab implements AsyncDisposable {
   readonly sim: Simulation;
   readonly ids: readonly number[];
   readonly log = new AgreedLog();
-  /** One message in ten is lost, and each takes up to 26 ms more and may overtake others. */
+  /** If true, 10% of Raft frames are dropped. The others are delayed by up to 26 ms and may be reordered. */
   unreliable = false;
-  /** Two answers in three take up to 2.2 s more. */
+  /** If true, and `unreliable` is set too, two thirds of the Raft replies are delayed by up to 2.2 s more. */
   longReordering = false;
-  /** Disks stand still nine milliseconds in ten. */
+  /** If true, each disk is stalled 90% of the time. */
   slowDisks = false;
-  /** Says of a message whether the network loses it. */
+  /** A filter for Raft messages. The network drops a frame if this returns true for any message in it. */
   loses: (message: Message) => boolean = () => false;
   readonly #cut = new Set<number>();
   readonly #stoppedDisks = new Set<number>();
@@ -71,7 +71,7 @@ export class Lab implements AsyncDisposable {
     this.#tapNetwork(this.sim.hub);
   }
 
-  /** All replicas run and are connected; nobody leads yet. */
+  /** Starts all nodes, fully connected. No leader has been elected yet. */
   static async open(options: LabOptions): Promise<Lab> {
     const lab = new Lab(options);
     for (const id of lab.ids) await lab.#boot(id);
@@ -82,7 +82,7 @@ export class Lab implements AsyncDisposable {
     return this.sim[Symbol.asyncDispose]();
   }
 
-  // ---- time and chance
+  // ---- time and randomness
 
   get now(): number {
     return this.sim.time.now();
@@ -100,12 +100,12 @@ export class Lab implements AsyncDisposable {
     return this.sim.random() < probability;
   }
 
-  /** An integer from 0 to `n` - 1. */
+  /** Returns a random integer from 0 to `n` - 1. */
   below(n: number): number {
     return Math.floor(this.sim.random() * n);
   }
 
-  // ---- replicas
+  // ---- nodes
 
   isUp(id: number): boolean {
     return this.sim.process(id).node !== null;
@@ -115,14 +115,14 @@ export class Lab implements AsyncDisposable {
     return this.isUp(id) && !this.#cut.has(id);
   }
 
-  /** The id that comes `by` places behind `id`, round and round. */
+  /** Returns the node id that is `offset` positions after `id`, wrapping around. */
   next(id: number, by = 1): number {
     return ((id - 1 + by) % this.ids.length) + 1;
   }
 
   raft(id: number): RaftNode {
     const host = this.#endpoints.get(id)?.host;
-    assert.ok(this.isUp(id) && host, `replica ${id} is not up`);
+    assert.ok(this.isUp(id) && host, `node ${id} is not running`);
     return (host as PeerEvents<unknown>).host.group.node;
   }
 
@@ -136,18 +136,18 @@ export class Lab implements AsyncDisposable {
     this.#rewire(true);
   }
 
-  /** Only those in the same group hear each other, until `connect` or the next partition. */
+  /** Partitions the network into the given sets of nodes, until `connect` or the next `partition`. */
   partition(...groups: readonly (readonly number[])[]): void {
     this.sim.hub.partition(...groups);
   }
 
-  /** Power is lost; it comes back disconnected. */
+  /** Simulates a power failure and disconnects the node. It stays disconnected when it is started again. */
   async crash(id: number): Promise<void> {
     this.disconnect(id);
     if (this.isUp(id)) await this.sim.crash(id);
   }
 
-  /** Starts it from what its disk holds, not connected. A running one loses its power first. */
+  /** Starts the node from its disk, disconnected. A running node is crashed first. */
   async start(id: number): Promise<void> {
     await this.crash(id);
     await this.#boot(id);
@@ -158,7 +158,7 @@ export class Lab implements AsyncDisposable {
     this.connect(...ids);
   }
 
-  /** Nothing reaches its disk any more, until `resumeDisk` or its next start. */
+  /** Stalls all disk I/O of the node until `resumeDisk` or the node's next start. */
   stopDisk(id: number): void {
     this.#stoppedDisks.add(id);
     this.sim.process(id).stalled = true;
@@ -169,7 +169,7 @@ export class Lab implements AsyncDisposable {
     this.sim.process(id).stalled = false;
   }
 
-  /** What its proposer was told: `written`, the code of an error, or nothing yet. */
+  /** Returns the response to a proposal: 'written', an error code, or '' if there is no response yet. */
   answerTo({ request }: Proposal): string {
     const answer = this.#asker.answers.get(request);
     return answer === undefined ? '' : codeOf(answer);
@@ -190,13 +190,16 @@ export class Lab implements AsyncDisposable {
     moment();
   }
 
-  // ---- who leads
+  // ---- leadership
 
   leads(id: number): boolean {
     return this.isUp(id) && this.raft(id).role === 'leader';
   }
 
-  /** Within ten looks, somebody connected leads, and nobody else in that term. Returns the leader of the highest term. */
+  /**
+   * Runs the simulation until a connected node is leader, for about 5 s at most, and returns the leader with the
+   * highest term. Asserts that no term has two leaders.
+   */
   leader(): number {
     for (let look = 0; look < 10; look++) {
       this.run(450 + this.below(100));
@@ -204,25 +207,29 @@ export class Lab implements AsyncDisposable {
       for (const id of this.ids) {
         if (!this.isConnected(id) || !this.leads(id)) continue;
         const { term } = this.raft(id);
-        assert.ok(!byTerm.has(term), `${id} and ${byTerm.get(term)} lead term ${term}\n${this.sim.describe()}`);
+        assert.ok(!byTerm.has(term), `nodes ${id} and ${byTerm.get(term)} are both leaders of term ${term}\n${this.sim.describe()}`);
         byTerm.set(term, id);
       }
       const last = Math.max(0, ...byTerm.keys());
       if (last > 0) return byTerm.get(last) ?? 0;
     }
-    throw new Error(`no leader\n${this.sim.describe()}`);
+    throw new Error(`no leader was elected\n${this.sim.describe()}`);
   }
 
-  /** The term, on which all that are connected agree. */
+  /** Asserts that all connected nodes have the same term, and returns it. */
   term(): number {
     const terms = new Set(this.ids.filter((id) => this.isConnected(id)).map((id) => this.raft(id).term));
     assert.equal(terms.size, 1, `terms ${[...terms]}\n${this.sim.describe()}`);
     return [...terms][0] ?? 0;
   }
 
-  // ---- agreement
+  // ---- replication
 
-  /** A new value, written at this very replica; null: it does not lead. `bytes`: of the value besides its name. */
+  /**
+   * Proposes a write of a new, unique key on node `id`. Returns null if that node is not a leader.
+   *
+   * @param bytes - The size of the value stored under the key.
+   */
   propose(id: number, bytes = 0): Proposal | null {
     if (!this.leads(id)) return null;
     const value = `<#${this.#proposals.length}#>`;
@@ -233,24 +240,30 @@ export class Lab implements AsyncDisposable {
     return proposal;
   }
 
-  /** The record that the proposal got, which is there at the end of the turn. null: not in time. */
+  /**
+   * Runs the simulation until the leader has written the proposal to its log, which it does at the end of the turn.
+   * Returns the entry's id, or null after 20 ms.
+   */
   placeOf({ value }: Proposal): Place | null {
     for (let ms = 0; ms < 20 && this.log.placeOf(value) === null; ms++) this.run(1);
     return this.log.placeOf(value);
   }
 
-  /** How many running replicas have applied the record at `index`. */
+  /** Returns the number of running replicas that have applied `index`. */
   committedOn(index: number): number {
     return this.ids.filter((id) => this.isUp(id) && this.log.appliedBy(id) >= index).length;
   }
 
-  /** The value is applied by so many replicas. */
+  /** Returns whether at least `replicaCount` replicas have applied the proposal. */
   isOn({ value }: Proposal, replicas: number): boolean {
     const place = this.log.placeOf(value);
     return place !== null && this.log.holds(value) && this.committedOn(place.index) >= replicas;
   }
 
-  /** Waits for `replicas` to have applied `index`; false if the term has changed first. */
+  /**
+   * Runs the simulation until `replicaCount` replicas have applied `index`. Returns false if a node moves past
+   * `startTerm` first.
+   */
   wait(index: number, replicas: number, startTerm: number): boolean {
     for (let ms = 0; ms < 10_000; ms += 10) {
       if (this.committedOn(index) >= replicas) return true;
@@ -258,36 +271,39 @@ export class Lab implements AsyncDisposable {
       this.run(10);
     }
     throw new Error(
-      `entry ${index} is on ${this.committedOn(index)} replicas, not ${replicas}\n${this.sim.describe()}`,
+      `entry ${index} was applied on ${this.committedOn(index)} replicas, expected ${replicas}\n${this.sim.describe()}`,
     );
   }
 
-  /** Has a value agreed upon by so many replicas within 10 s, by a new proposal when one is not within 2 s. Returns its index. */
+  /**
+   * Proposes a write, runs the simulation until `replicaCount` replicas have applied it, and returns its index.
+   * Proposes again every 2 s, and throws after 10 s.
+   */
   one(replicas: number, how: AgreementOptions = {}): number {
     const agreement = this.begin(replicas, how);
     while (agreement.step() === 0) this.run(5);
     return agreement.step();
   }
 
-  /** The same, while other things go on: step it now and then. */
+  /** Like `commitOne`, but does not run the simulation. The caller advances time and calls `poll` on the result. */
   begin(replicas: number, how: AgreementOptions = {}): Agreement {
     return new Agreement(this, replicas, how);
   }
 
-  // ---- what must hold at the end of every scenario
+  // ---- final checks of every scenario
 
   /**
-   * With all up and connected: every store holds exactly what was agreed upon, every answered write was agreed upon, and
-   * no write that was refused as not applied.
+   * Asserts that every store contains exactly the applied proposals, that every acknowledged write was applied, and
+   * that no write with the outcome 'not-applied' was applied. All nodes must be running and connected.
    */
   verify(): void {
     const raft = this.raft(this.leader());
-    this.until(() => this.ids.every((id) => this.log.appliedBy(id) === raft.commit), 'all to apply all');
+    this.until(() => this.ids.every((id) => this.log.appliedBy(id) === raft.commit), 'all replicas to apply all committed entries');
     for (const { value, request } of this.#proposals) {
       const answer = this.#asker.answers.get(request);
-      if (answer?.kind === 'written') assert.ok(this.log.holds(value), `${value} was acknowledged and is lost`);
+      if (answer?.kind === 'written') assert.ok(this.log.holds(value), `${value} was acknowledged but never applied`);
       if (answer?.kind === 'error' && answer.error.outcome === 'not-applied')
-        assert.ok(!this.log.holds(value), `${value} was refused, and applied`);
+        assert.ok(!this.log.holds(value), `${value} was rejected as not applied, but was applied`);
     }
     for (const id of this.ids) this.#verifyStore(id);
   }
@@ -300,14 +316,14 @@ export class Lab implements AsyncDisposable {
       assert.equal(answer.kind, 'values');
       const found = answer.kind === 'values' ? answer.values : [];
       keys.forEach((value, i) => {
-        assert.equal(found[i] !== undefined, this.log.holds(value), `${value} in the store of ${id}`);
+        assert.equal(found[i] !== undefined, this.log.holds(value), `the store of node ${id} disagrees with the log about ${value}`);
       });
     }
   }
 
-  // ---- the network
+  // ---- network
 
-  /** All that was sent since `before`. */
+  /** Returns the traffic sent since the reading `before`, or since the start. */
   traffic(before: Traffic = NO_TRAFFIC): Traffic {
     const { frames, bytes, messages, refusals } = this.#sent;
     return {
@@ -339,7 +355,7 @@ export class Lab implements AsyncDisposable {
     };
     const transmit = hub.transmit.bind(hub);
     const { onSend } = hub;
-    hub.onSend = null; // it is told when a frame leaves, however long that is held up then
+    hub.onSend = null; // Call the hook below instead, when the frame is sent and before any injected delay.
     hub.transmit = (from, to, frame) => {
       onSend?.(from.id, to, frame);
       const messages = raftMessages(frame);

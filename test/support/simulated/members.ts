@@ -1,4 +1,4 @@
-// Changes of members in virtual time.
+// Helpers that change the membership of a simulated cluster.
 import assert from 'node:assert/strict';
 import { BUILD } from '../../../ts/base/version.js';
 import { joinedOf } from '../../../ts/embed/joining.js';
@@ -7,7 +7,10 @@ import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js'
 import { codeOf, membersFrame } from './frames.js';
 import type { Asker, Simulation } from './simulation.js';
 
-/** Asks for a change until it is done, whoever leads. */
+/**
+ * Sends a membership request to the current leader, and retries until it succeeds. Calls `betweenRetries` every 10 ms
+ * while it waits to retry.
+ */
 export function change(
   sim: Simulation,
   asker: Asker,
@@ -24,7 +27,7 @@ export function change(
       meanwhile();
     }
   }
-  throw new Error(`never done: ${JSON.stringify(request)}\n${sim.describe()}`);
+  throw new Error(`the membership change never succeeded: ${JSON.stringify(request)}\n${sim.describe()}`);
 }
 
 interface Asked {
@@ -32,12 +35,12 @@ interface Asked {
   readonly answer: (joined: Joined) => void;
 }
 
-/** A new machine joins. Returns its id. */
+/** Starts a new node, joins it to the cluster and returns its id. */
 export function join(sim: Simulation, asker: Asker, build = BUILD): Promise<number> {
   return joinBy(sim, async (newcomer) => change(sim, asker, { what: 'join', ...newcomer }), build);
 }
 
-/** The same. @param ask - asks the cluster to take it in */
+/** Like `joinNode`, but `sendJoinRequest` delivers the join request to the cluster. */
 export async function joinBy(
   sim: Simulation,
   ask: (newcomer: Newcomer) => Promise<MembersReply>,

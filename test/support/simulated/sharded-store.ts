@@ -1,7 +1,7 @@
-// The harness of the scenarios with shards: nodes and clients that ship, in virtual time.
+// The harness of the multi-shard scenarios: production nodes and clients, in virtual time.
 //
-// What the scenarios go back to had groups of three servers, which joined and left, and took shards along. Here a node joins and takes
-// its share, or leaves when its shards live elsewhere.
+// The scenarios derive from the sharding lab of MIT 6.824, in which whole groups of three servers join and leave. Here
+// single nodes do: a node joins and then receives replicas, or leaves after its replicas have moved to other nodes.
 import assert from 'node:assert/strict';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import { Client, type ClientOptions } from '../../../ts/client/client.js';
@@ -20,17 +20,17 @@ import { Simulation } from './simulation.js';
 export interface ShardedOptions {
   readonly seed: number;
   readonly nodes: number;
-  /** Where shards begin, besides the first one. Default: at each odd digit. */
+  /** The split keys, one per character. Default: the odd digits. */
   readonly splits?: string;
   readonly options?: Partial<ReplicaOptions>;
   readonly serverLimits?: Partial<ServerLimits>;
 }
 
 export const KEYS = [...'0123456789'];
-/** Of calls that are to wait for whatever happens. */
+/** A timeout for calls that must outlast any injected fault. */
 export const PATIENCE_MS = 300_000;
 const REPLICAS = 3;
-/** Within this time it is planned anew where shards live. */
+/** The placement controller plans at least once within this time. */
 const PLAN_MS = 500;
 
 export class ShardedStore implements AsyncDisposable {
@@ -49,11 +49,11 @@ export class ShardedStore implements AsyncDisposable {
       replicas: () => this.sim.replicas,
       watch: { asked: () => undefined, answered: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      onSettle: () => undefined, // `until` lets promises settle in each millisecond
+      onSettle: () => undefined, // `runUntil` already lets promises settle every millisecond
     });
   }
 
-  /** Nodes that have several shards, each on three of them. */
+  /** Starts the nodes, splits the key space, and waits until every shard has its three replicas. */
   static async open(options: ShardedOptions): Promise<ShardedStore> {
     const { splits = '13579' } = options;
     const store = new ShardedStore(options);
@@ -71,19 +71,19 @@ export class ShardedStore implements AsyncDisposable {
     await this.sim[Symbol.asyncDispose]();
   }
 
-  // ---- time and chance
+  // ---- time and randomness
 
   async pass(ms: number): Promise<void> {
     const end = this.sim.time.now() + ms;
-    await this.until(() => this.sim.time.now() >= end, 'some time', ms + 1_000);
+    await this.until(() => this.sim.time.now() >= end, 'time to pass', ms + 1_000);
   }
 
   until(is: () => boolean, what: string, ms = PATIENCE_MS): Promise<void> {
     return until(this.sim, is, what, ms);
   }
 
-  /** Lets time pass until the call is answered. */
-  async wait<T>(call: Promise<T>, what = 'an answer'): Promise<T> {
+  /** Runs the simulation until `call` settles, and returns its result. */
+  async wait<T>(call: Promise<T>, what = 'a response'): Promise<T> {
     let isOver = false;
     const end = (): void => {
       isOver = true;
@@ -93,16 +93,20 @@ export class ShardedStore implements AsyncDisposable {
     return await call;
   }
 
+  /** Resolves after `ms` of virtual time. Unlike `runFor`, it does not advance the simulation itself. */
   later(ms: number): Promise<void> {
     return new Promise((resolve) => this.sim.time.at(this.sim.time.now() + ms, resolve));
   }
 
-  /** An integer from 0 to `n` - 1. */
+  /** Returns a random integer from 0 to `n` - 1. */
   below(n: number): number {
     return Math.floor(this.sim.random() * n);
   }
 
-  /** One message in ten between nodes is lost, and each takes up to 26 ms more and may overtake others; connections of clients break. */
+  /**
+   * While true, 10% of Raft frames are dropped, frames between nodes are delayed by up to 26 ms, Raft frames may be
+   * reordered, and client connections are reset at random.
+   */
   set unreliable(unreliable: boolean) {
     const { hub } = this.sim;
     const isOn = hub.weather !== null;
@@ -135,13 +139,13 @@ export class ShardedStore implements AsyncDisposable {
     return client;
   }
 
-  /** They reach no node any more. */
+  /** Partitions the clients from all nodes. */
   cutOff(...clients: readonly Client[]): void {
     const ids = clients.map((client) => this.#clients.indexOf(client) + 1);
     for (const { id } of this.sim.replicas) this.#network.cut(id, ids);
   }
 
-  /** Breaks the connections of the client that was made as this one, from 1 on. */
+  /** Resets the connections of one client. Clients are numbered from 1 in the order of their creation. */
   reset(client: number): void {
     this.#network.reset(client);
   }
@@ -168,33 +172,34 @@ export class ShardedStore implements AsyncDisposable {
     }
   }
 
-  /** The power fails. */
+  /** Simulates a power failure on each node. */
   async crash(...ids: readonly number[]): Promise<void> {
     for (const id of ids) await this.sim.crash(id);
   }
 
-  /** A new node comes. Shards move to it afterwards. */
+  /** Joins a new node and returns its id. The placement controller moves replicas to it afterwards. */
   async join(): Promise<number> {
-    const id = await joinBy(this.sim, (newcomer) => this.wait(this.cluster.join(newcomer), 'to be taken in'));
+    const id = await joinBy(this.sim, (newcomer) => this.wait(this.cluster.join(newcomer), 'the join response'));
     this.#network.started(this.sim.process(id));
     return id;
   }
 
-  /** These nodes leave, one after the other, when their shards live elsewhere; then they are gone. */
+  /** Removes the nodes one at a time. Each node is stopped after its replicas have moved to other nodes. */
   async leave(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
-      await this.wait(this.cluster.remove(id), `node ${id} to leave`);
+      await this.wait(this.cluster.remove(id), `node ${id} to be removed`);
       await this.sim.crash(id);
     }
   }
 
   // ---- shards
 
+  /** Returns the shard configuration with the number `at`, or the current one. */
   query(at?: number): Promise<Configuration> {
     return this.wait(this.cluster.shards({ at }));
   }
 
-  /** Waits until every shard lives on as many nodes as it should, and none is on its way. */
+  /** Waits until every shard has `replicaCount` voters and no learners, and the configuration has stopped changing. */
   async settled(replicas = REPLICAS): Promise<Configuration> {
     const end = this.sim.time.now() + PATIENCE_MS;
     let last = 0;
@@ -203,7 +208,7 @@ export class ShardedStore implements AsyncDisposable {
       const { number, shards } = found;
       const isWhole = shards.every(({ nodes, learners }) => nodes.length === replicas && learners.length === 0);
       if (isWhole && number === last) return found;
-      assert.ok(this.sim.time.now() < end, `shards are still on their way\n${this.sim.describe()}`);
+      assert.ok(this.sim.time.now() < end, `the placement did not stabilize\n${this.sim.describe()}`);
       last = number;
       await this.pass(PLAN_MS);
     }

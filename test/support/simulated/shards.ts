@@ -1,4 +1,4 @@
-// Shards of a simulated cluster, asked for and looked at.
+// Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
 import type { Group } from '../../../ts/host/group.js';
 import type { Pending } from '../../../ts/kv/pending.js';
@@ -13,27 +13,28 @@ import {
 } from '../../../ts/proto/placement.js';
 import type { Simulation } from './simulation.js';
 
-/** Lets time pass, and promises go on, until `is` true. */
+/** Runs the simulation until `condition` is true, and lets promises settle after each millisecond. */
 export async function until(sim: Simulation, is: () => boolean, what: string, ms = 20_000): Promise<void> {
   const end = sim.time.now() + ms;
   while (!is()) {
-    if (sim.time.now() > end) throw new Error(`not within ${ms} ms: ${what}\n${sim.describe()}`);
+    if (sim.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${what}\n${sim.describe()}`);
     sim.run(1);
     await new Promise(setImmediate);
   }
 }
 
+/** Runs the simulation for `ms`, and lets promises settle after each millisecond. */
 export async function pass(sim: Simulation, ms: number): Promise<void> {
   const end = sim.time.now() + ms;
-  await until(sim, () => sim.time.now() >= end, 'some time', ms + 1_000);
+  await until(sim, () => sim.time.now() >= end, 'time to pass', ms + 1_000);
 }
 
-/** As node `at` has it. */
+/** Returns the node's replica of the group, or undefined if it has none. */
 export function groupAt(sim: Simulation, at: number, id: number): Group<Pending> | undefined {
   return sim.process(at).host?.groups.find((group) => group.id === id);
 }
 
-/** That node has the log of the group, and applies nothing of it until the end is called. */
+/** Stops the node's replica from applying entries. It still receives them. Returns a function that resumes apply. */
 export function holdApply(sim: Simulation, at: number, id: number): () => void {
   const group = groupAt(sim, at, id);
   assert.ok(group !== undefined);
@@ -44,6 +45,7 @@ export function holdApply(sim: Simulation, at: number, id: number): () => void {
   };
 }
 
+/** Sends a placement request to a node, and returns the resulting configuration. Throws if the response is an error. */
 export async function place(sim: Simulation, to: number, request: PlacementRequest): Promise<Configuration> {
   let answer = null as Configuration | Error | null;
   const requester: Requester = {
@@ -54,7 +56,7 @@ export async function place(sim: Simulation, to: number, request: PlacementReque
     },
   };
   sim.node(to).service.handle(encodePlacementRequest(request), requester);
-  await until(sim, () => answer !== null, `an answer to ${request.what}`);
+  await until(sim, () => answer !== null, `a response to ${request.what}`);
   if (answer instanceof Error) throw answer;
   assert.ok(answer !== null);
   return answer;
@@ -62,7 +64,7 @@ export async function place(sim: Simulation, to: number, request: PlacementReque
 
 export const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
-/** The same frame for another group. */
+/** Sets the group id in the frame's header, in place, and returns the frame. */
 export function of(group: number, frame: Buffer): Buffer {
   frame.writeUInt32LE(group, 4);
   return frame;

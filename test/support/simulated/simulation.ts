@@ -1,4 +1,4 @@
-// A cluster of the simulator, driven by a test step by step, and one who asks it with frames of its own.
+// A simulated cluster that a test advances step by step, and a client that sends raw frames to its nodes.
 
 import { createHash, type Hash } from 'node:crypto';
 import { seededRandom } from '../../../ts/base/random.js';
@@ -15,7 +15,7 @@ export interface SimulationOptions {
   readonly options?: Partial<ReplicaOptions>;
 }
 
-/** Whatever the test looks at, the invariants of the simulator are checked after every step. */
+/** A simulated cluster that checks the simulator's invariants after every step. */
 export class Simulation extends Cluster {
   readonly #trace: Hash = createHash('sha256');
   readonly #watch: Watch;
@@ -27,7 +27,7 @@ export class Simulation extends Cluster {
     watch.add(...this.replicas);
     watch.onChecked = (replica) => replica.noteRepair();
     this.hub.onSend = (from, _, frame) => watch.sent(this.process(from), frame);
-    this.hub.onGarbage = (from, to, error) => watch.fail('NoGarbage', `${to} refuses a frame of ${from}: ${error}`);
+    this.hub.onGarbage = (from, to, error) => watch.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
     this.hub.onDelivery = (from, to, frame) => this.note(`${from}>${to}`, frame);
   }
 
@@ -43,7 +43,7 @@ export class Simulation extends Cluster {
     return replica;
   }
 
-  /** All that was delivered and answered, in order, with its time. */
+  /** A hash of all delivered frames and responses, with their order and times. Used to check determinism. */
   get traceHash(): string {
     return this.#trace.copy().digest('hex');
   }
@@ -61,11 +61,11 @@ export class Simulation extends Cluster {
     this.time.runTo(end);
   }
 
-  /** Lets time pass until `is` true. */
+  /** Runs the simulation until `condition` is true. Throws after `ms` of virtual time. */
   until(is: () => boolean, what: string, ms = 20_000): void {
     const end = this.time.now() + ms;
     while (!is()) {
-      if (this.time.now() > end) throw new Error(`not within ${ms} ms: ${what}\n${this.describe()}`);
+      if (this.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${what}\n${this.describe()}`);
       this.run(1);
     }
   }
@@ -76,11 +76,11 @@ export class Simulation extends Cluster {
   }
 }
 
-/** Sends frames to a replica and keeps what comes back, by request number. */
+/** Sends raw request frames to a node's key-value service, and stores the responses by request id. */
 export class Asker implements Requester {
   alive = true;
   readonly answers = new Map<number, Answer>();
-  readonly others: number[] = []; // kinds of unasked frames
+  readonly others: number[] = [];
   readonly #simulation: Simulation;
   #next = 1;
 
@@ -93,33 +93,33 @@ export class Asker implements Requester {
     const request = new DataView(frame.buffer, frame.byteOffset).getUint32(8, true);
     const answer = readAnswer(frame);
     if (request === 0) this.others.push(frame[0] ?? 0);
-    else if (this.answers.has(request)) throw new Error(`request ${request} was answered twice`);
+    else if (this.answers.has(request)) throw new Error(`request ${request} received two responses`);
     else this.answers.set(request, answer);
   }
 
-  /** Sends, and returns the request number. */
+  /** Sends a request without waiting, and returns its request id. */
   send(to: number, frame: Buffer): number {
     const request = this.#next++;
     frame.writeUInt32LE(request, 8);
     this.#simulation.node(to).service.handle(frame, this);
-    frame.fill(0xff); // the service was lent it for the call alone
+    frame.fill(0xff); // overwrite the frame: the service must not use it after the call
     return request;
   }
 
-  /** Sends, and lets time pass until the answer has come. */
+  /** Sends a request, and runs the simulation until the response arrives. */
   ask(to: number, frame: Buffer): Answer {
     const request = this.send(to, frame);
-    this.#simulation.until(() => this.answers.has(request), `an answer to request ${request} from ${to}`);
+    this.#simulation.until(() => this.answers.has(request), `a response to request ${request} from node ${to}`);
     const answer = this.answers.get(request);
-    if (answer === undefined) throw new Error('no answer');
+    if (answer === undefined) throw new Error('no response');
     return answer;
   }
 }
 
-/** The storage of this replica has no room from now on. Returns how to change that. */
+/** Makes the node's storage report a full disk. Returns a function that undoes this. */
 export function fillDisk(simulation: Simulation, id: number): () => void {
   const { storage } = simulation.process(id);
-  if (storage === null) throw new Error(`replica ${id} is down`);
+  if (storage === null) throw new Error(`node ${id} is not running`);
   const poll = storage.poll.bind(storage);
   storage.poll = () => Object.assign(poll(), { diskFull: true });
   return () => {

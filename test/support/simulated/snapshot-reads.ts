@@ -1,4 +1,5 @@
-// For scenarios that read several shards at one moment: three shards with known leaders, and a hand on the steps of cuts.
+// Helpers for the cross-shard snapshot scenarios: three shards with known leaders, and hooks that count or delay the
+// steps of a snapshot.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';
@@ -10,7 +11,9 @@ import { entriesOf } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
 import { PATIENCE_MS, type ShardedOptions, ShardedStore } from './sharded-store.js';
 
-/** Key `n` is in a shard that node `n` leads, and is '0' at first. */
+/**
+ * One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key starts with the value '0'.
+ */
 export const THREE = ['1', '2', '3'];
 
 export async function threeShards(seed: number, more: Partial<ShardedOptions> = {}): Promise<ShardedStore> {
@@ -23,7 +26,11 @@ export async function threeShards(seed: number, more: Partial<ShardedOptions> = 
   return store;
 }
 
-/** A store in the process of this node. @param service - stands between them */
+/**
+ * Returns an in-process client of the node.
+ *
+ * @param service - Receives the client's frames. Pass a wrapper to intercept them.
+ */
 export function at(store: ShardedStore, node: number, service: FrameService = store.sim.node(node).service): Store {
   const { time, random } = store.sim;
   const clock = new ProcessClock(time);
@@ -47,7 +54,10 @@ export async function backedUp({ client }: ShardedStore): Promise<string[]> {
 
 const isStep = (frame: Uint8Array, what: CutStep['what']): boolean => Buffer.from(frame).includes(`"what":"${what}"`);
 
-/** How many such steps have gone from node to node since. */
+/**
+ * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
+ * count.
+ */
 export function countSteps({ sim }: ShardedStore, what: CutStep['what']): () => number {
   let count = 0;
   sim.hub.onSend = (_from, _to, frame) => {
@@ -56,7 +66,10 @@ export function countSteps({ sim }: ShardedStore, what: CutStep['what']): () => 
   return () => count;
 }
 
-/** The next such step takes so long to this node. Resolves when the other nodes have done theirs. */
+/**
+ * Delays the next snapshot step of this kind to `nodeId` by `ms`. Resolves when the other nodes have completed that
+ * step.
+ */
 export async function delayStep(store: ShardedStore, what: CutStep['what'], node: number, ms: number): Promise<void> {
   const { hub } = store.sim;
   hub.weather = (_from, to, frame) => {
@@ -64,7 +77,7 @@ export async function delayStep(store: ShardedStore, what: CutStep['what'], node
     hub.weather = null;
     return { delays: [ms], inOrder: false };
   };
-  await store.until(() => hub.weather === null, `the step ${what}`, 5_000);
+  await store.until(() => hub.weather === null, `the snapshot step ${what}`, 5_000);
   await store.pass(20);
 }
 
@@ -72,7 +85,7 @@ export function views({ sim }: ShardedStore, nodes = sim.ids): number {
   return nodes.reduce((sum, id) => sum + (sim.node(id).metrics().storage?.storeViews ?? 0), 0);
 }
 
-/** Calls `step` again and again. What this returns ends that. */
+/** Calls `action` in a loop. Returns a function that stops the loop and resolves with the number of calls. */
 export function repeat(store: ShardedStore, step: () => Promise<unknown>): () => Promise<number> {
   let [isOn, count] = [true, 0];
   const done = (async () => {
@@ -85,13 +98,13 @@ export function repeat(store: ShardedStore, step: () => Promise<unknown>): () =>
   };
 }
 
-/** Counts the keys up, one after the other. */
+/** Increments each of `SHARD_KEYS` once, in order. */
 export async function climb(kv: Store): Promise<void> {
   for (const key of THREE) await kv.increment(key);
 }
 
-/** Has `climb` ever left them so? */
+/** Asserts that `values` is a state that repeated calls of `incrementInOrder` pass through. */
 export function checkStairs(values: readonly (string | undefined)[]): void {
   const [a = -1, b = 0, c = 0] = values.map(Number);
-  assert.ok(a >= b && b >= c && c >= a - 1, `the keys were never ${values}`);
+  assert.ok(a >= b && b >= c && c >= a - 1, `the keys never had the values ${values} at the same time`);
 }
