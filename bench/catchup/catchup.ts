@@ -1,4 +1,4 @@
-// One catch-up: a replica misses so many megabytes, and gets them back while the others serve a steady load.
+// Measures how fast a node catches up on missed writes while the other nodes serve a steady load.
 import { setTimeout as delay } from 'node:timers/promises';
 import { fill } from '../../ts/cli/bench/load.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
@@ -11,33 +11,42 @@ import { SteadyLoad } from '../soak/steady-load.js';
 
 export const WAYS = ['log', 'snapshot', 'replacement'] as const;
 /**
- * How a replica gets what it misses: by the log that was kept for it, or by a snapshot since it was not. Or it is a new one, which takes
- * the place of one that held all of it, and whose disk is lost.
+ * How the lagging node receives the data that it lacks.
+ *
+ * - `log`: the leader has retained the log, and sends the missing entries.
+ * - `snapshot`: the leader has compacted the log, and sends a snapshot.
+ * - `replacement`: the node has lost its disk, and a new node replaces it.
  */
 export type Way = (typeof WAYS)[number];
 
 export interface CatchUpPlan {
-  /** That the replica misses. */
+  /** The amount of data that the lagging node lacks. */
   readonly megabytes: number;
-  /** Puts a second, of 256 B, before and meanwhile. */
+  /** Puts per second (256 B values), before and during the catch-up. */
   readonly rate: number;
-  /** How long the load is measured before. */
+  /** The duration of the baseline measurement before the catch-up. */
   readonly seconds: number;
 }
 
 export interface CatchUpFigures {
   readonly way: Way;
   readonly megabytes: number;
-  /** From the start of the process until it has applied what was committed at that moment; a new one: until it votes. */
+  /**
+   * Time from the start of the process until the node has applied all entries that were committed when it began to
+   * serve. For a replacement, until it is a voter.
+   */
   readonly seconds: number;
   readonly megabytesPerSecond: number;
   readonly p99BeforeMs: number;
-  /** Since its process serves. */
+  /** Measured from the moment that the node begins to serve. */
   readonly p99DuringMs: number;
-  /** Terms begun meanwhile. */
+  /** The number of new terms during the catch-up. */
   readonly elections: number;
   readonly errors: number;
-  /** Of the other follower, killed with all of that in its log: until it serves. By log only. */
+  /**
+   * Time that the up-to-date follower takes to serve again after a kill, with all of the data still in its log. Only
+   * for the `log` method.
+   */
   readonly restartSeconds?: number;
   readonly restartLogBytes?: number;
 }
@@ -45,13 +54,16 @@ export interface CatchUpFigures {
 const MIB = 1024 * 1024;
 const VALUE_BYTES = 4_096;
 const CONNECTIONS = 8;
-/** In less there are hardly any operations to tell of. */
+/** A shorter window would contain too few operations for a p99. */
 const DURING_MS_MIN = 1_000;
 const REPLACE_MS = 600_000;
-/** After the writes that one replica misses: the stores still merge files, and the system still writes some. */
+/** The pause after the bulk writes, while RocksDB compaction and the kernel's writeback finish. */
 const SETTLE_SECONDS = 15;
 
-/** Of `log`, all of it is kept; of `snapshot`, less than is missed, and no less than there can be. */
+/**
+ * For `log`, retains the whole log. Otherwise limits it to an eighth of the missed data, but at least to the minimum of
+ * 256 MiB.
+ */
 function flagsOf(way: Way, { megabytes }: CatchUpPlan): string[] {
   return ['--max-log-bytes', way === 'log' ? '-1' : String(Math.max(256, megabytes / 8) * MIB)];
 }
@@ -64,7 +76,7 @@ export async function catchUp(way: Way, plan: CatchUpPlan, { place, note }: Benc
     const absent = (await cluster.leaderId()) === 3 ? 2 : 3;
     const isNew = way === 'replacement';
     if (!isNew) await cluster.killReplica(absent);
-    note(`${way}: writing ${plan.megabytes} MB that replica ${absent} ${isNew ? 'will lose' : 'misses'}`);
+    note(`${way}: writing ${plan.megabytes} MB that node ${absent} ${isNew ? 'will lose' : 'will miss'}`);
     await fill(fillPlan(plan, cluster.endpoints), clients, () => undefined);
     if (isNew) await cluster.killReplica(absent);
     const restarted = way === 'log' ? await restart(cluster, absent, note) : {};
@@ -94,7 +106,7 @@ async function measure(
     if (way === 'replacement') await cluster.joinInPlaceOf(absent);
     else await cluster.startReplica(absent);
     const serves = performance.now();
-    recorder.takeRecent(); // a process that begins takes a processor, whatever it has to catch up with
+    recorder.takeRecent(); // Discard the samples from process startup, whose CPU cost is unrelated to the catch-up.
     if (way === 'replacement') await replace(clients[0], absent);
     else await cluster.caughtUp(absent);
     const seconds = (performance.now() - started) / 1_000;
@@ -115,14 +127,14 @@ async function measure(
   }
 }
 
-/** Resolves when the newcomer votes in place of `absent`: it has all data then. */
+/** Replaces `laggingNode` with the newest node. Resolves when the new node is a voter, and therefore has all data. */
 async function replace(client: Client | undefined, absent: number): Promise<void> {
   const nodes = (await client?.cluster.nodes()) ?? [];
   const newcomer = Math.max(...nodes.map(({ id }) => id));
   await client?.cluster.replace(absent, newcomer, { timeoutMs: REPLACE_MS });
 }
 
-/** Kills and starts the follower that has everything; the log is kept since another one lacks it. */
+/** Kills and restarts the up-to-date follower. Its log is long because it is retained for the lagging node. */
 async function restart(
   cluster: EraftCluster,
   absent: number,
@@ -131,7 +143,7 @@ async function restart(
   const leader = await cluster.leaderId();
   const follower = [1, 2, 3].find((id) => id !== absent && id !== leader) ?? 0;
   const logBytes = (await cluster.facts()).find(({ id }) => id === follower)?.logBytes ?? Number.NaN;
-  note(`log: restarting replica ${follower} with ${Math.round(logBytes / MIB)} MiB of log`);
+  note(`log: restarting node ${follower} with ${Math.round(logBytes / MIB)} MiB of log`);
   await cluster.killReplica(follower);
   const started = performance.now();
   await cluster.startReplica(follower);
@@ -140,7 +152,7 @@ async function restart(
 
 async function termOf(cluster: EraftCluster): Promise<number> {
   const facts = await cluster.facts();
-  if (facts.length === 0) throw new BenchError('no replica tells its status');
+  if (facts.length === 0) throw new BenchError('cannot fetch the cluster status');
   return Math.max(...facts.map(({ term }) => term ?? 0));
 }
 

@@ -1,4 +1,4 @@
-// What it costs that the log is cut and snapshots are made beside the work, and how much disk that bounds.
+// Measures the throughput cost of log compaction and snapshots under load, and the disk usage that remains with them.
 import { join } from 'node:path';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
@@ -9,30 +9,33 @@ import { diskBytesOf } from '../soak/watch.js';
 
 export interface CompactionPlan {
   readonly rounds: number;
-  /** Of each measurement. */
+  /** The duration of each measurement. */
   readonly seconds: number;
 }
 
-/** `never`: the log grows and no snapshot is made. `always`: it is cut all the time, and one is made every few seconds. */
+/**
+ * With `never`, the log grows and no snapshots are taken. With `always`, the log is compacted continuously and a
+ * snapshot is taken every few seconds.
+ */
 export type Compaction = 'never' | 'always';
 
 export interface CompactionFigures {
   readonly never: Measured<LoadFigures>;
   readonly always: Measured<LoadFigures>;
   readonly maxLogBytes: number;
-  /** The most that the folder of the leader, which compacts, held beside its store. */
+  /** The peak size of the compacting leader's data directory, excluding the store. */
   readonly besideStoreBytes: number;
-  /** That the leader was made to make. */
+  /** The number of snapshots that the leader took. */
   readonly snapshots: number;
 }
 
 const MIB = 1024 * 1024;
-const MAX_LOG_BYTES = 256 * MIB; // four segments: the least there can be
+const MAX_LOG_BYTES = 256 * MIB; // Four WAL segments, the minimum allowed.
 const SNAPSHOT_EVERY_MS = 4_000;
 const LOOK_EVERY_MS = 250;
 const FLAGS: { readonly [C in Compaction]: string } = { never: '-1', always: String(MAX_LOG_BYTES) };
 
-/** Nobody's default: 1000 callers that overwrite 100,000 keys. */
+/** 1,000 concurrent callers that overwrite 100,000 keys. */
 const LOAD: Omit<EraftLoad, 'seconds'> = {
   workload: 'put',
   connections: 100,
@@ -44,8 +47,8 @@ const LOAD: Omit<EraftLoad, 'seconds'> = {
 };
 
 /**
- * Two clusters in turns. One member of each is absent, so that the log would be kept for it, and only `maxLogBytes` has it
- * cut. The cluster that is not measured is idle.
+ * Alternates the load between two clusters, with and without compaction; the other cluster is idle. One node of each is
+ * down, so the log is retained for it and only `maxLogBytes` triggers compaction.
  */
 export async function compaction(plan: CompactionPlan, { place, note }: BenchContext): Promise<CompactionFigures> {
   const load = { ...LOAD, seconds: plan.seconds };
@@ -59,7 +62,7 @@ export async function compaction(plan: CompactionPlan, { place, note }: BenchCon
   try {
     const never = await start('never');
     const always = await start('always');
-    const watch = new FolderWatch(join(place.folder, 'always', `replica-${await always.leaderId()}`));
+    const watch = new FolderWatch(join(place.folder, 'always', `node-${await always.leaderId()}`));
     const systems: System<LoadFigures>[] = [
       { name: 'never', measure: () => loadEraft(place, never, load) },
       { name: 'always', measure: () => watch.during(always, () => loadEraft(place, always, load)) },
@@ -67,7 +70,7 @@ export async function compaction(plan: CompactionPlan, { place, note }: BenchCon
     const measured = await measureInTurns(systems, plan.rounds, (name, round, { opsPerSecond }) =>
       note(`compaction ${name}, round ${round}: ${Math.round(opsPerSecond)} puts/s`),
     );
-    if (measured.never === undefined || measured.always === undefined) throw new BenchError('nothing was measured');
+    if (measured.never === undefined || measured.always === undefined) throw new BenchError('no measurements were taken');
     const { besideStoreBytes, snapshots } = watch;
     return { never: measured.never, always: measured.always, maxLogBytes: MAX_LOG_BYTES, besideStoreBytes, snapshots };
   } finally {
@@ -75,7 +78,7 @@ export async function compaction(plan: CompactionPlan, { place, note }: BenchCon
   }
 }
 
-/** Has snapshots made of a leader while it is measured, and looks at its folder. */
+/** Triggers periodic snapshots on the leader during a measurement, and samples the size of its data directory. */
 class FolderWatch {
   readonly #folder: string;
   besideStoreBytes = 0;

@@ -1,5 +1,5 @@
-// npm run bench:catchup: a replica that lacks a gigabyte comes back while the others serve; the log is cut while they do. Who
-// notices?
+// npm run bench:catchup: measures how client latency and throughput change while a node catches up on a gigabyte of
+// missed writes, and while the log is compacted.
 import type { Command } from 'commander';
 import { type PlaceOptions, placedCommand, runBench, startedAs, wholeNumber } from '../lib/command.js';
 import { figure, ratio, table, times, writeJson } from '../lib/report.js';
@@ -14,14 +14,14 @@ interface CatchUpOptions extends PlaceOptions, CatchUpPlan {
 }
 
 function catchUpCommand(): Command {
-  return placedCommand('catchup', 'a replica that lacks megabytes catches up while the load runs', PARTS)
-    .option('--megabytes <number>', 'that it lacks', wholeNumber(1, 100_000), 1_024)
-    .option('--rate <number>', 'puts a second meanwhile', wholeNumber(1, 1_000_000), 5_000)
-    .option('--seconds <number>', 'of load before, to compare with', wholeNumber(1, 3_600), 20)
-    .option('--rounds <number>', 'with and without compaction; the median counts', wholeNumber(1, 99), 3);
+  return placedCommand('catchup', 'measure how a lagging node catches up while the cluster is under load', PARTS)
+    .option('--megabytes <number>', 'amount of data that the node lacks', wholeNumber(1, 100_000), 1_024)
+    .option('--rate <number>', 'puts per second before and during the catch-up', wholeNumber(1, 1_000_000), 5_000)
+    .option('--seconds <number>', 'duration of the baseline measurement', wholeNumber(1, 3_600), 20)
+    .option('--rounds <number>', 'measurements with and without compaction; the median is reported', wholeNumber(1, 99), 3);
 }
 
-const HEADER = ['by', 'MB', 'seconds', 'MB/s', 'p99 before', 'p99 during', 'ratio', 'elections', 'errors', 'restart s'];
+const HEADER = ['method', 'MB', 'seconds', 'MB/s', 'p99 before', 'p99 during', 'ratio', 'elections', 'errors', 'restart s'];
 
 function render(rows: readonly CatchUpFigures[]): string {
   return table(
@@ -40,7 +40,7 @@ function render(rows: readonly CatchUpFigures[]): string {
 function renderCompaction({ never, always, maxLogBytes, besideStoreBytes, snapshots }: CompactionFigures): string {
   const puts = [never.median.opsPerSecond, always.median.opsPerSecond] as const;
   return table(
-    ['puts/s, log never cut', 'cut and snapshots made', 'ratio', 'snapshots', 'beside the store, in maxLogBytes'],
+    ['puts/s without compaction', 'with compaction and snapshots', 'ratio', 'snapshots', 'peak non-store disk / maxLogBytes'],
     [[...puts.map(figure), times(ratio(puts[1], puts[0])), String(snapshots), times(besideStoreBytes / maxLogBytes)]],
   );
 }

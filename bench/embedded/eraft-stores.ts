@@ -1,4 +1,4 @@
-// eraft's Store in the process of the callers: alone, or leading two replicas in processes of their own.
+// Opens eraft's `Store` in the benchmark process, either standalone or as the leader of two nodes in child processes.
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -13,10 +13,7 @@ const PEER = fileURLToPath(new URL('peer.js', import.meta.url));
 export const PEER_OPEN = 'open';
 const REPLICAS = 3;
 const PATIENCE_MS = 30_000;
-/**
- * Of the two others: so long that the replica of the callers is the one that stands first and leads. Matters in elections
- * alone.
- */
+/** Long enough that the in-process node campaigns first and becomes the leader. It affects only elections. */
 const PEER_ELECTION_TIMEOUT_MS = 6_000;
 
 function measured(store: Store, pids: readonly number[], close: () => Promise<unknown>): MeasuredStore {
@@ -29,7 +26,7 @@ function measured(store: Store, pids: readonly number[], close: () => Promise<un
 }
 
 export async function openEraft(dir: string, storage: StoreOptions['storage'] = {}): Promise<MeasuredStore> {
-  const store = await Store.open({ dir: join(dir, 'replica-1'), storage });
+  const store = await Store.open({ dir: join(dir, 'node-1'), storage });
   await store.ready({ timeoutMs: PATIENCE_MS });
   return measured(store, [], () => store.close());
 }
@@ -37,7 +34,7 @@ export async function openEraft(dir: string, storage: StoreOptions['storage'] = 
 export async function openEraftOfThree(dir: string): Promise<MeasuredStore> {
   const ports = await choosePorts(0, REPLICAS);
   const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
-  const optionsOf = (id: number): StoreOptions => ({ dir: join(dir, `replica-${id}`), id, peers });
+  const optionsOf = (id: number): StoreOptions => ({ dir: join(dir, `node-${id}`), id, peers });
   mkdirSync(dir, { recursive: true });
   const children = [2, 3].map((id) => {
     const options: StoreOptions = { ...optionsOf(id), electionTimeoutMs: PEER_ELECTION_TIMEOUT_MS };
@@ -62,7 +59,7 @@ async function untilLeading(store: Store): Promise<void> {
   await store.ready({ timeoutMs: PATIENCE_MS });
   const deadline = Date.now() + PATIENCE_MS;
   while (store.leader.id !== store.id) {
-    if (Date.now() > deadline) throw new BenchError('the replica of the callers does not lead');
+    if (Date.now() > deadline) throw new BenchError('timed out waiting for the in-process node to become the leader');
     await delay(20);
   }
 }

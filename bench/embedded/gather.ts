@@ -1,4 +1,4 @@
-// Group commit by turn: how a store without queue of its own is best used by many callers at once.
+// Group commit for stores that do not batch concurrent requests themselves.
 
 interface Waiter<A, R> {
   readonly asked: A;
@@ -6,14 +6,14 @@ interface Waiter<A, R> {
   readonly reject: (error: unknown) => void;
 }
 
-/** Answers to what was asked, in its order. */
+/** Executes a batch, and returns the results in request order. */
 export type Work<A, R> = (asked: readonly A[]) => Promise<readonly R[]>;
 
 /**
- * Queues what callers ask, and hands each queue to the store as one batch.
+ * Queues requests and passes them to the store in batches.
  *
- * The first one asked waits for the end of the turn, so that all callers of the turn come along; whoever asks while a
- * batch is under way goes into the next one.
+ * A batch starts at the end of the event-loop turn, so it includes all requests of that turn. Requests that arrive
+ * while a batch is running go into the next one.
  */
 export class Gather<A, R> {
   readonly #work: Work<A, R>;

@@ -1,6 +1,6 @@
-// Latencies counted in buckets: recording costs a few nanoseconds, the same for every store.
+// A log-linear latency histogram. Recording takes a few nanoseconds, and costs the same for every store.
 
-/** Buckets of one power of two; so a bucket is at most 1/128 of its value wide. */
+/** Buckets per power of two, so a bucket's width is at most 1/128 of its value. */
 const STEPS = 128;
 const STEP_BITS = 7;
 const NANOS_MAX = 2 ** 32 - 1;
@@ -10,7 +10,6 @@ function bucketOf(nanos: number): number {
   return shift * STEPS + (nanos >>> shift);
 }
 
-/** The middle of a bucket. */
 function nanosOf(bucket: number): number {
   const shift = Math.max(0, Math.floor(bucket / STEPS) - 1);
   return (bucket - shift * STEPS + (shift === 0 ? 0 : 0.5)) * 2 ** shift;
@@ -24,7 +23,7 @@ export class Latencies {
     return this.#total;
   }
 
-  /** Above four seconds all are alike. */
+  /** Records a latency. Values are capped at about 4.3 seconds. */
   record(ms: number): void {
     const nanos = Math.min(NANOS_MAX, Math.max(0, Math.round(ms * 1e6)));
     const bucket = bucketOf(nanos);
@@ -38,8 +37,8 @@ export class Latencies {
   }
 
   /**
-   * @param share - 0.5: the median
-   * @returns milliseconds; NaN when nothing was recorded
+   * @param quantile - From 0 to 1; 0.5 is the median.
+   * @returns The latency in milliseconds, or NaN if the histogram is empty.
    */
   percentileMs(share: number): number {
     const wanted = Math.max(1, Math.ceil(this.#total * share));

@@ -1,4 +1,4 @@
-// The load of a measurement: callers that each await their operation and go on with the next.
+// A closed-loop load: each caller awaits one operation and then starts the next.
 import { seededRandom } from '../../ts/base/random.js';
 import { keyAt, keyIndexes } from '../../ts/cli/bench/keys.js';
 import { Latencies } from './latencies.js';
@@ -19,18 +19,18 @@ export class EmbeddedLoad {
   readonly #value: Uint8Array;
   readonly #nextIndex: () => number;
 
-  /** @param keys - how many there are; the work `hot-get` asks for one of them alone */
+  /** @param keys - The number of keys. The `hot-get` workload reads only the first one. */
   constructor(store: MeasuredStore, work: Work, keys: number, valueBytes: number) {
     const random = seededRandom(SEED);
     this.#store = store;
     this.#work = work;
-    // Made once: what is measured is the store, not the making of keys and values.
+    // Generate the keys and the value in advance, so that their cost is not measured.
     this.#keys = Array.from({ length: keys }, (_, i) => keyAt(i, KEY_BYTES));
     this.#value = Uint8Array.from({ length: valueBytes }, () => Math.floor(random() * 256));
     this.#nextIndex = work === 'hot-get' ? () => 0 : keyIndexes('uniform', keys, random);
   }
 
-  /** Every key once. */
+  /** Writes every key once. */
   async fill(): Promise<void> {
     let next = 0;
     const filler = async (): Promise<void> => {
@@ -42,8 +42,8 @@ export class EmbeddedLoad {
   }
 
   /**
-   * @param callers - operations in flight
-   * @throws Error for a value that is not the one that was written
+   * @param callers - The number of operations in flight.
+   * @throws Error if a get returns no value, or a value of the wrong length.
    */
   async run(callers: number, seconds: number): Promise<void> {
     this.latencies.clear();
@@ -68,7 +68,7 @@ export class EmbeddedLoad {
     for (let began = performance.now(); began < end; ) {
       const value = await store.get(this.#nextKey());
       const now = performance.now();
-      if (value?.byteLength !== byteLength) throw new Error(`a value of ${value?.byteLength} bytes, not ${byteLength}`);
+      if (value?.byteLength !== byteLength) throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
       this.latencies.record(now - began);
       began = now;
     }

@@ -1,7 +1,8 @@
-// npm run bench:embedded: eraft's Store in process beside other stores for Node, everything synced.
+// npm run bench:embedded: compares eraft's in-process `Store` with other embedded stores for Node.js. All writes are
+// synced.
 //
-// Every measurement is a process of its own (worker.ts), in which the callers and the store live; the systems take turns.
-// Start at store.ts (who is compared, and how each one is set), then load.ts (what callers do).
+// Each measurement runs the store and its callers in a new process (worker.ts), and the systems are interleaved. Read
+// store.ts first (the systems and their settings), then load.ts (the workloads).
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -38,12 +39,12 @@ interface EmbeddedOptions extends CommonOptions {
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'the Store of eraft in process, beside other stores for Node, everything synced';
+  const about = 'compare the in-process eraft Store with other embedded stores for Node.js, with all writes synced';
   const command = benchCommand('embedded', about, WORKS, { rounds: 3, seconds: 3 })
-    .option('--values <bytes>', 'sizes of values, with commas between', wholeNumbers(1024 * 1024), VALUES_DEFAULT)
-    .option('--in-flight <numbers>', 'callers, with commas between', wholeNumbers(100_000), IN_FLIGHT_DEFAULT)
-    .option('--systems <names>', `of ${SYSTEMS.join(', ')}`, chosenSystems, SYSTEMS)
-    .option('--keys <number>', 'how many different keys, all written beforehand', wholeNumber(1), KEYS_DEFAULT);
+    .option('--values <bytes>', 'value sizes (comma-separated)', wholeNumbers(1024 * 1024), VALUES_DEFAULT)
+    .option('--in-flight <numbers>', 'numbers of concurrent callers (comma-separated)', wholeNumbers(100_000), IN_FLIGHT_DEFAULT)
+    .option('--systems <names>', `systems to measure (comma-separated): ${SYSTEMS.join(', ')}`, chosenSystems, SYSTEMS)
+    .option('--keys <number>', 'number of distinct keys, all written before the measurement', wholeNumber(1), KEYS_DEFAULT);
   return runBench<EmbeddedOptions>(command, argv, bench);
 }
 
@@ -60,19 +61,19 @@ async function bench(options: EmbeddedOptions, context: BenchContext): Promise<n
   const told = Object.entries(versions).map(([name, version]) => `${name} ${version}`);
   process.stdout.write(
     `\n${told.join(', ')}\n${renderMachine(report.machine)}${settings}\n${renderRows(measured)}` +
-      `\nmedians of ${options.rounds} rounds of ${options.seconds} s, ${options.keys} keys of 16 B, chosen at random; hot-get: one key\n`,
+      `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ${options.keys} keys of 16 B, chosen at random (hot-get reads one key)\n`,
   );
   const { rounds, seconds, keys } = options;
   writeJson(options.json, { ...report, versions, rounds, seconds, keys, settings: SETTINGS, rows: measured });
   return 0;
 }
 
-/** For commander. */
+/** Parses the value of `--systems`. */
 function chosenSystems(given: string): readonly SystemName[] {
   const names = given.split(',').map((name) => name.trim());
   const unknown = names.filter((name) => !(SYSTEMS as readonly string[]).includes(name));
   if (unknown.length === 0) return SYSTEMS.filter((name) => names.includes(name));
-  throw new InvalidArgumentError(`It must be of ${SYSTEMS.join(', ')}, with commas between.`);
+  throw new InvalidArgumentError(`Expected a comma-separated list of: ${SYSTEMS.join(', ')}.`);
 }
 
 async function measureRow(

@@ -1,29 +1,29 @@
-// The rows of the table: what callers do, with values of which size, how many of them at once.
+// The scenarios to measure: every combination of workload, value size and concurrency.
 import { InvalidArgumentError } from 'commander';
 import { WORKS, type Work } from './load.js';
 
 export interface Row {
   readonly work: Work;
   readonly valueBytes: number;
-  /** Callers, each awaiting one operation. */
+  /** The number of callers. Each has one operation in flight. */
   readonly inFlight: number;
 }
 
 export const VALUES_DEFAULT = [16, 128, 1024];
 export const IN_FLIGHT_DEFAULT = [1, 1000, 4096];
 
-/** For commander: whole numbers with commas between, or a clear refusal. */
+/** Returns a commander option parser for a comma-separated list of integers from 1 to `max`. */
 export function wholeNumbers(most: number): (given: string) => number[] {
   return (given) => {
     const parts = given.split(',').map((part) => part.trim());
     const numbers = parts.map(Number);
     const good = parts.every((part) => /^\d+$/.test(part)) && numbers.every((number) => number >= 1 && number <= most);
     if (good) return numbers;
-    throw new InvalidArgumentError(`It must be whole numbers from 1 to ${most}, with commas between.`);
+    throw new InvalidArgumentError(`Expected a comma-separated list of integers from 1 to ${most}.`);
   };
 }
 
-/** One key asked for again and again is asked for by one caller: what counts there is the time of a single call. */
+/** Returns all combinations. `hot-get` always has one caller, because it measures the latency of a single call. */
 export function rowsOf(works: readonly Work[], values: readonly number[], inFlight: readonly number[]): Row[] {
   return WORKS.filter((work) => works.includes(work)).flatMap((work) =>
     values.flatMap((valueBytes) =>

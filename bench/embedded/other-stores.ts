@@ -1,21 +1,26 @@
-// The other stores, each in the same durable setting as eraft and in its best use; SETTINGS in store.ts tells it in words.
+// Adapters for the other stores. Each is as durable as eraft, and is used in the fastest way that we found. `SETTINGS`
+// in store.ts describes the configurations.
 //
-// Claim:   a put that has resolved is synced, in every one of them.
-// Why:     LevelDB and RocksDB sync their log for each batch with `sync`; lmdb-js without `overlappingSync` syncs data and
-//          meta page before it reports the commit (with it, only `db.flushed` would tell; that was slower).
-// Checked: strace -c counts one fdatasync and more for each put of one caller, in all of them.
+// Claim:   in every store, a put is synced to disk before its promise resolves.
+// Why:     LevelDB and RocksDB sync their log for each batch that is written with `sync`. Without `overlappingSync`,
+//          lmdb-js syncs the data and the meta page before it reports the commit. (With it, the caller must await
+//          `db.flushed`, which was slower.)
+// Tested:  with one caller, `strace -c` counts at least one fdatasync per put in every store.
 //
-// Tried and slower: a put for each caller with `sync` (LevelDB groups only what its four threads bring together); arrays
-// instead of chained batches (less than half, LevelDB); a compressed log (RocksDB).
+// These alternatives were slower: one synced put per caller (LevelDB then groups only the writes of its four threads);
+// array batches instead of chained batches (less than half the throughput in LevelDB); a compressed log in RocksDB.
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { Gather } from './gather.js';
 import type { MeasuredStore } from './store.js';
 
 const MiB = 1024 * 1024;
-/** What eraft takes by default. */
+/** The same as eraft's default. */
 const CACHE_BYTES = 128 * MiB;
-/** One size for all values, as eraft has. Of 4, 16 and 64 MiB: smaller is faster with 16 B, slower with 1 KiB. */
+/**
+ * One size for all value sizes, as in eraft. We tried 4, 16 and 64 MiB: smaller memtables are faster with 16 B values
+ * and slower with 1 KiB values.
+ */
 const MEMTABLE_BYTES = 16 * MiB;
 
 interface Lmdb {
@@ -45,7 +50,7 @@ interface Put {
   readonly value: Uint8Array;
 }
 
-/** @param packages - the folder whose node_modules has them */
+/** @param packagesDir - The directory whose node_modules contains the store's package. */
 export type OpenOther = (packages: string, dir: string) => Promise<MeasuredStore>;
 
 function load<M>(packages: string, name: string): M {
@@ -57,7 +62,7 @@ export const openLmdb: OpenOther = async (packages, dir) => {
   const db = open({ path: join(dir, 'data'), encoding: 'binary', compression: false, overlappingSync: false });
   return {
     put: (key, value) => db.put(key, value),
-    // Not getBinaryFast: its buffer is overwritten by the next get.
+    // `getBinaryFast` would be unfair: the next get overwrites its buffer.
     get: (key) => db.getBinary(key),
     close: () => db.close(),
     pids: [],
@@ -103,7 +108,7 @@ export const openRocksdb: OpenOther = async (packages, dir) => {
     compression: false,
     walCompression: false,
     cacheSize: CACHE_BYTES,
-    // The memtable is a quarter of the budget.
+    // The memtable size is a quarter of `memtableMemoryBudget`.
     compaction: 'level',
     memtableMemoryBudget: 4 * MEMTABLE_BYTES,
   });

@@ -1,4 +1,4 @@
-// The stores to compare with: the packages of package.json beside this file, installed once.
+// Installs the other stores, which bench/embedded/package.json lists, into the cache directory.
 import { copyFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -7,11 +7,11 @@ import { BenchError } from '../lib/errors.js';
 import { ProcessFailed } from '../lib/processes.js';
 import type { Workplace } from '../lib/workplace.js';
 
-/** The clone's bench/embedded. This file runs from build/bench/embedded. */
+/** The bench/embedded source directory. The compiled file runs from build/bench/embedded. */
 const SOURCE = fileURLToPath(new URL('../../../bench/embedded/', import.meta.url));
 const FILES = ['package.json', 'package-lock.json'];
 
-/** Name of a package to its version. */
+/** Returns the pinned version of each package, by name. */
 export function packageVersions(): Record<string, string> {
   const { dependencies } = JSON.parse(readFileSync(join(SOURCE, 'package.json'), 'utf8')) as {
     readonly dependencies: Record<string, string>;
@@ -19,7 +19,7 @@ export function packageVersions(): Record<string, string> {
   return dependencies;
 }
 
-/** @returns the folder whose node_modules has them */
+/** Installs the packages unless they are cached, and returns the directory that contains their node_modules. */
 export async function installPackages(place: Workplace, note: (text: string) => void): Promise<string> {
   const fingerprint = fingerprintOf(
     FILES.map((file) => join(SOURCE, file)),
@@ -27,15 +27,15 @@ export async function installPackages(place: Workplace, note: (text: string) => 
   );
   return madeOnce('embedded', fingerprint, async (folder) => {
     const npm = findProgram('npm');
-    if (npm === undefined) throw new BenchError('npm is needed to install the stores to compare with');
-    note('installing the stores to compare with');
+    if (npm === undefined) throw new BenchError('cannot install the other stores: npm is not in PATH');
+    note('installing the other stores');
     for (const file of FILES) copyFileSync(join(SOURCE, file), join(folder, file));
     try {
       await place.run(npm, ['ci', '--no-audit', '--no-fund'], { cwd: folder });
     } catch (error) {
       if (!(error instanceof ProcessFailed)) throw error;
       throw new BenchError(
-        `the stores to compare with cannot be installed; --systems eraft,eraft-3 does without\n${error.message}`,
+        `cannot install the other stores; use --systems eraft,eraft-3 to run without them\n${error.message}`,
       );
     }
   });

@@ -1,4 +1,4 @@
-// A replica in a process of its own, for a store of three: given its options as JSON, it lives until it is stopped.
+// A follower process of the three-node store. Its argument is `StoreOptions` as JSON, and it runs until SIGTERM.
 import { Store, type StoreOptions } from '../../ts/index.js';
 import { PEER_OPEN } from './eraft-stores.js';
 

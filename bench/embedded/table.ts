@@ -1,4 +1,4 @@
-// The table of `bench:embedded`, for people and as JSON.
+// Builds the result rows of `bench:embedded`, and formats them as a table.
 import { figure, ratio, table, times } from '../lib/report.js';
 import type { Measured } from '../lib/rounds.js';
 import type { Row } from './matrix.js';
@@ -7,12 +7,12 @@ import type { EmbeddedFigures } from './worker.js';
 
 export interface EmbeddedRow extends Row {
   readonly systems: Partial<Readonly<Record<SystemName, EmbeddedFigures>>>;
-  /** Operations a second of eraft with one replica over those of each other system. */
+  /** The throughput of single-node eraft divided by that of each other system. */
   readonly ratios: Partial<Readonly<Record<SystemName, number>>>;
-  /** The fastest of the other stores, and the ratio to it; undefined when none was measured. */
+  /** The fastest store other than eraft. It and `ratioToBest` are undefined if no other store was measured. */
   readonly best: SystemName | undefined;
   readonly ratioToBest: number | undefined;
-  /** Every measurement that the medians above are taken from. */
+  /** The individual measurements from which the medians are computed. */
   readonly rounds: Readonly<Record<string, readonly EmbeddedFigures[]>>;
 }
 
@@ -39,7 +39,7 @@ export function embeddedRow(row: Row, measured: Readonly<Record<string, Measured
   };
 }
 
-const HEADER = ['work', 'value', 'in flight', 'system', 'ops/s', 'p50 µs', 'p99 µs', 'CPU µs/op', 'GC %', 'eraft / it'];
+const HEADER = ['workload', 'value', 'in flight', 'system', 'ops/s', 'p50 µs', 'p99 µs', 'CPU µs/op', 'GC %', 'eraft / system'];
 
 export function renderRows(rows: readonly EmbeddedRow[]): string {
   const lines = rows.flatMap((row) =>

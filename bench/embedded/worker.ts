@@ -1,4 +1,4 @@
-// One measurement in a process of its own: opens a store, fills it, loads it, prints its figures as JSON.
+// The child process for one measurement: opens a store, fills it, runs the load, and prints the metrics as JSON.
 import { mkdirSync } from 'node:fs';
 import { PerformanceObserver } from 'node:perf_hooks';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -16,9 +16,9 @@ export interface Task {
   readonly keys: number;
   readonly warmupSeconds: number;
   readonly seconds: number;
-  /** Its folder, empty. */
+  /** An empty directory for the store's data. */
   readonly dir: string;
-  /** The folder with the packages of the other stores. */
+  /** The directory in which the other stores' packages are installed. */
   readonly packages: string;
 }
 
@@ -26,9 +26,9 @@ export interface EmbeddedFigures {
   readonly opsPerSecond: number;
   readonly p50Micros: number;
   readonly p99Micros: number;
-  /** User and system time of all threads and all replicas, for each operation. */
+  /** User and system CPU time per operation, summed over all threads and all nodes. */
   readonly cpuMicrosPerOp: number;
-  /** Of the time, how much the JavaScript thread of the callers spent in garbage collection. */
+  /** The percentage of the time that the callers' JavaScript thread spent in garbage collection. */
   readonly gcPercent: number;
   readonly [name: string]: number;
 }
@@ -63,7 +63,7 @@ async function measure(store: MeasuredStore, load: EmbeddedLoad, task: Task): Pr
   const ms = performance.now() - started;
   const cpu = process.cpuUsage(cpuBefore);
   const cpuMicros = cpu.user + cpu.system + cpuMicrosOf(store.pids) - peersBefore;
-  await delay(0); // for what the observer has not been told yet
+  await delay(0); // Let the observer receive the pending GC entries.
   observer.disconnect();
   const { latencies } = load;
   return {
@@ -80,7 +80,7 @@ async function main(task: Task): Promise<void> {
   const store = await open(task);
   const load = new EmbeddedLoad(store, task.work, task.keys, task.valueBytes);
   await load.fill();
-  // Stores write to their tables behind our back: that work is of the filling.
+  // Wait for the flushes and compactions that the fill caused, so that they are not measured.
   await untilQuiet([process.pid, ...store.pids], { windowMs: 300, patienceMs: 5_000 });
   await load.run(task.inFlight, task.warmupSeconds);
   const figures = await measure(store, load, task);

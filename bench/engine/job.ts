@@ -1,16 +1,19 @@
-/** The argument of a replica's process, as JSON. Replica 1 leads, proposes, and prints a `Done`. All run until they are killed. */
+/**
+ * The command-line argument of a node process, as JSON. Node 1 becomes the leader, proposes commands and prints a
+ * `JobResult`. All nodes run until they are killed. The `job` struct in go/main.go must have the same field names.
+ */
 export interface Job {
   readonly id: number;
   readonly dir: string;
   readonly peers: Readonly<Record<number, string>>;
   readonly inFlight: number;
-  /** Of a proposal; eight of them are random. */
+  /** The size of a proposal. Its first eight bytes are random. */
   readonly bytes: number;
   readonly warmSeconds: number;
   readonly seconds: number;
-  /** One of so many proposals is timed, and counts for all of them: a look at the clock costs a good part of a proposal. */
+  /** Only one in this many proposals is timed, because reading the clock costs a significant fraction of a proposal. */
   readonly timedEach: number;
 }
 
-/** `startMs` and `endMs` are times of `Date.now`. */
+/** `startMs` and `endMs` bound the measured interval, as `Date.now()` timestamps. */
 export type Done = Readonly<Record<'count' | 'p50Ms' | 'p99Ms' | 'startMs' | 'endMs', number>>;

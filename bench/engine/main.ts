@@ -1,6 +1,7 @@
-// npm run bench:engine: proposals to an empty state machine, beside dragonboat.
+// npm run bench:engine: compares eraft with dragonboat on proposals to a no-op state machine.
 //
-// Each measurement has a new cluster of three processes; the leader proposes in its own. replica.ts and go/main.go do the same Job.
+// Each measurement starts a new cluster of three processes, and the leader proposes from within its own process.
+// replica.ts and go/main.go run the same `Job`.
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -33,7 +34,7 @@ const COLUMNS = ['opsPerSecond', 'p50Ms', 'p99Ms', 'cpuMicrosPerOp'] as const;
 type Figures = Record<(typeof COLUMNS)[number], number>;
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'proposals to an empty state machine on three replicas, beside dragonboat with pebble';
+  const about = 'compare eraft with dragonboat (pebble) on proposals to a no-op state machine on three nodes';
   return runBench(benchCommand('engine', about, ROWS, { rounds: 3, seconds: 10 }), argv, bench);
 }
 
@@ -65,9 +66,9 @@ async function bench({ rounds, seconds, only, json }: CommonOptions, context: Be
     ['', 'eraft / dragonboat', ...COLUMNS.map((column) => times(ratios[column]))],
   ]);
   process.stdout.write(
-    `\neraft ${report.versions.eraft} beside dragonboat ${dragonboat} (pebble)\n${renderMachine(report.machine)}\n` +
-      table(['in flight', 'system', 'proposals/s', 'p50 ms', 'p99 ms', 'CPU µs each'], lines) +
-      `\nmedians of ${rounds} rounds of ${seconds} s; proposals of ${BYTES} B; CPU of all three processes\n`,
+    `\neraft ${report.versions.eraft} vs dragonboat ${dragonboat} (pebble)\n${renderMachine(report.machine)}\n` +
+      table(['in flight', 'system', 'proposals/s', 'p50 ms', 'p99 ms', 'CPU µs/op'], lines) +
+      `\nmedians of ${rounds} rounds of ${seconds} s; proposals of ${BYTES} B; CPU time is summed over all three processes\n`,
   );
   writeJson(json, { ...report, versions: { ...report.versions, dragonboat }, rounds, seconds, rows });
   return 0;
@@ -95,10 +96,10 @@ async function measure(
 
 async function buildDragonboat({ place, note }: BenchContext): Promise<string> {
   const go = findProgram('go', ['/usr/local/go/bin']);
-  if (go === undefined) throw new BenchError('dragonboat needs Go, 1.24 or newer: https://go.dev/dl');
+  if (go === undefined) throw new BenchError('building dragonboat requires Go 1.24 or newer: https://go.dev/dl');
   const fingerprint = fingerprintOf(['go.mod', 'go.sum', 'main.go'].map((file) => join(GO_SOURCES, file)));
   const folder = await madeOnce('dragonboat', fingerprint, async (into) => {
-    note('building dragonboat, once');
+    note('building dragonboat (cached for later runs)');
     await place.run(go, ['build', '-mod=readonly', '-buildvcs=false', '-o', join(into, 'replica')], {
       cwd: GO_SOURCES,
     });

@@ -1,4 +1,5 @@
-// One replica of eraft with an empty state machine, as it comes: synced, with sessions and snapshots. Its argument is a Job.
+// One eraft node with a no-op state machine and default settings: fsync, sessions and snapshots are on. Its argument is
+// a `Job` as JSON.
 import { Replica, type StateMachine } from '../../ts/index.js';
 import { Latencies } from '../embedded/latencies.js';
 import type { Done, Job } from './job.js';

@@ -1,4 +1,5 @@
-// Three etcd members on this machine, with defaults but for the quota: fsync on, no compaction while it is measured.
+// A local etcd cluster of three members. Only the backend quota differs from the defaults, so fsync is on and automatic
+// compaction is off.
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
@@ -7,7 +8,7 @@ import type { Child } from '../lib/processes.js';
 import type { Workplace } from '../lib/workplace.js';
 
 const MEMBERS = 3;
-/** After a kill under load a member sometimes takes half a minute. */
+/** A member that was killed under load sometimes takes half a minute to restart. */
 const START_MS = 120_000;
 const QUOTA_BYTES = 8 * 1024 ** 3;
 
@@ -23,9 +24,9 @@ export class EtcdCluster {
   }
 
   /**
-   * Resolves when there is a leader.
+   * Starts the members and waits for a leader.
    *
-   * @param more - options of etcd beside its defaults
+   * @param extraOptions - Extra etcd flags, without the leading `--`.
    */
   static async start(
     place: Workplace,
@@ -63,12 +64,16 @@ export class EtcdCluster {
     return this.#children.map((child) => child.pid);
   }
 
-  /** Where the leader serves clients, now. */
+  /** Returns the client address of the current leader. */
   async leader(): Promise<string> {
     return this.endpoints[(await this.leaderId()) - 1] ?? '';
   }
 
-  /** Which member leads, from 1 on. @throws ProcessFailed when there is none within seconds */
+  /**
+   * Returns the leader's member number, starting at 1.
+   *
+   * @throws ProcessError if no leader is elected within 30 seconds.
+   */
   async leaderId(): Promise<number> {
     let found = 0;
     const running = this.#children.find((child) => child.running);
@@ -80,19 +85,22 @@ export class EtcdCluster {
     return found;
   }
 
-  /** By SIGTERM. Resolves when it is gone. */
+  /** Sends SIGTERM and waits for the process to exit. */
   async stopMember(member: number): Promise<void> {
     await this.#children[member - 1]?.stop();
   }
 
-  /** SIGKILL. Resolves when it is gone. */
+  /** Sends SIGKILL and waits for the process to exit. */
   async killMember(member: number): Promise<void> {
     const child = this.#children[member - 1];
     child?.kill();
     await child?.ended;
   }
 
-  /** Starts one that has ended. Resolves when it has applied what the leader had when it came. */
+  /**
+   * Restarts a stopped member, and waits until it reaches the applied index that the leader had when the member
+   * rejoined.
+   */
   async startMember(member: number): Promise<void> {
     this.#children[member - 1] = this.#start(member);
     await this.#serving(member);
@@ -104,10 +112,10 @@ export class EtcdCluster {
 
   async put(key: string, value: Uint8Array): Promise<void> {
     const body = { key: Buffer.from(key).toString('base64'), value: Buffer.from(value).toString('base64') };
-    if ((await post(await this.leader(), 'kv/put', body)) === undefined) throw new BenchError('etcd refused a put');
+    if ((await post(await this.leader(), 'kv/put', body)) === undefined) throw new BenchError('a put to etcd failed');
   }
 
-  /** Resolves when it knows a leader. */
+  /** Waits until the member reports a leader. */
   async #serving(member: number): Promise<void> {
     await this.#children[member - 1]?.ready(async () => {
       const status = await this.#status(this.endpoints[member - 1] ?? '');
@@ -126,7 +134,7 @@ interface Status {
   readonly header: { readonly member_id: string };
 }
 
-/** One call of the JSON gateway; undefined: no good answer. */
+/** Calls etcd's JSON gateway. Returns undefined if the request fails. */
 async function post(endpoint: string, path: string, body: object): Promise<unknown> {
   const request = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(5_000) };
   const answer = await fetch(`http://${endpoint}/v3/${path}`, request).catch(() => undefined);
@@ -135,6 +143,6 @@ async function post(endpoint: string, path: string, body: object): Promise<unkno
 
 function withoutEtcdOptions(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('ETCD_'));
-  // Debian's generation refuses to run elsewhere without being asked.
+  // The old etcd version that Debian packages refuses to run on arm64 without this variable.
   return { ...Object.fromEntries(kept), ...(process.arch === 'arm64' ? { ETCD_UNSUPPORTED_ARCH: 'arm64' } : {}) };
 }

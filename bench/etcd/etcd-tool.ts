@@ -1,4 +1,5 @@
-// Load on etcd with its own tool, `benchmark`. It knows no time to measure, only a number of operations.
+// Generates load on etcd with its own `benchmark` tool. The tool takes an operation count instead of a duration, so the
+// count is estimated from the previous run.
 import type { LoadFigures } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
@@ -6,7 +7,7 @@ import type { Workplace } from '../lib/workplace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
 import { isPut, KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
 
-/** What the tool says of a run. */
+/** The summary that the tool prints after a run. */
 export interface ToolResult {
   readonly opsPerSecond: number;
   readonly seconds: number;
@@ -14,13 +15,13 @@ export interface ToolResult {
   readonly p99Ms: number;
 }
 
-/** @throws BenchError for errors among the answers, and for output of another form */
+/** @throws BenchError if the output reports errors or has an unexpected format. */
 export function parseToolOutput(text: string): ToolResult {
   const errors = /Error distribution:\s*([\s\S]*)$/.exec(text)?.[1]?.trim();
-  if (errors !== undefined && errors !== '') throw new BenchError(`etcd answered with errors: ${errors}`);
+  if (errors !== undefined && errors !== '') throw new BenchError(`etcd returned errors: ${errors}`);
   const numberBehind = (pattern: RegExp): number => {
     const value = Number(pattern.exec(text)?.[1]);
-    if (!(value > 0)) throw new BenchError(`etcd's load tool has printed no ${pattern.source}:\n${text}`);
+    if (!(value > 0)) throw new BenchError(`the output of etcd's benchmark tool does not match ${pattern.source}:\n${text}`);
     return value;
   };
   return {
@@ -31,7 +32,10 @@ export function parseToolOutput(text: string): ToolResult {
   };
 }
 
-/** The tool asks for one key, over and over; its own keys are binary and cannot be named on a command line. */
+/**
+ * The tool reads a single key repeatedly. The keys that it writes are binary and cannot be passed as an argument, so
+ * this key is written separately.
+ */
 const READ_KEY = 'the-key!';
 const FILL_CLIENTS = 1_000;
 const FILL_CONNECTIONS = 100;
@@ -41,7 +45,7 @@ export class EtcdTool {
   readonly #place: Workplace;
   readonly #cluster: EtcdCluster;
   readonly #tool: string;
-  /** Operations a second by row, of the run before: what the next one is sized by. */
+  /** The operations per second of each scenario's last run, used to size its next run. */
   readonly #rates = new Map<string, number>();
 
   constructor(place: Workplace, cluster: EtcdCluster, tool: string) {
@@ -57,7 +61,7 @@ export class EtcdTool {
     await this.#run(FILL_CLIENTS, FILL_CONNECTIONS, ['put', ...PUT_SIZES, ...how]);
   }
 
-  /** Warms up, then measures for about so long. */
+  /** Warms up, then measures for approximately `seconds`. */
   async load(row: Row, seconds: number): Promise<LoadFigures> {
     const name = `${row.work} ${row.inFlight}`;
     const known = this.#rates.get(name) ?? (await this.#calibrate(row));
@@ -67,7 +71,7 @@ export class EtcdTool {
     return figures;
   }
 
-  /** Ever longer runs, until one lasts long enough to tell the rate. */
+  /** Estimates the operations per second with increasingly long runs, until one is long enough to be reliable. */
   async #calibrate(row: Row): Promise<number> {
     for (let operations = 100 + 20 * row.inFlight; ; operations *= 4) {
       const { seconds, figures } = await this.#runRow(row, operations);

@@ -1,7 +1,8 @@
-// Load on etcd where its own tool cannot be had: unary gRPC calls over node:http2, in a process of its own.
+// A fallback load generator for etcd, used if etcd's `benchmark` tool is unavailable. It runs as a child process and
+// makes unary gRPC calls over node:http2.
 //
-// In:  a plan, as JSON, in the first argument. Out: a BenchResult, as JSON, as `eraft bench --json` prints it.
-// Costs several times the processor time that etcd's tool takes for a call: reads by many are bounded by it, not by etcd.
+// Its argument is a `BenchPlan` as JSON. It prints a `BenchResult` as JSON, like `eraft bench --json`. It needs several
+// times as much CPU per call as etcd's tool, so it is the bottleneck for highly concurrent reads.
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fill, Load } from '../../ts/cli/bench/load.js';
@@ -14,7 +15,10 @@ import { startedAs } from '../lib/command.js';
 const FRAME_HEADER_BYTES = 5;
 const OK = '0';
 
-/** One message of gRPC: not compressed (0), length, protobuf. Fields of bytes, then those that are true. */
+/**
+ * Encodes a gRPC message: a compression flag (0), the length, and a protobuf body that has `byteFields` followed by the
+ * boolean `trueFields`.
+ */
 export function grpcMessage(bytes: readonly (readonly [field: number, value: Uint8Array])[], flags: readonly number[]) {
   const parts: Uint8Array[] = [];
   for (const [field, value] of bytes) parts.push(Uint8Array.from([(field << 3) | 2, ...varint(value.length)]), value);
@@ -33,7 +37,7 @@ function varint(value: number): number[] {
 const PUT = { key: 1, value: 2 } as const;
 const RANGE = { key: 1, serializable: 7 } as const;
 
-/** What the load needs of a store. */
+/** A minimal etcd client, with only the methods that the load generator calls. */
 class EtcdConnection {
   readonly #session: ClientHttp2Session;
 

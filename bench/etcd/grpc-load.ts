@@ -1,4 +1,4 @@
-// Load on etcd with callers of our own: see grpc-caller.ts.
+// Generates load on etcd by running grpc-caller.ts in a child process.
 import { fileURLToPath } from 'node:url';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import type { BenchResult } from '../../ts/cli/bench/report.js';

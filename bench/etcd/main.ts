@@ -1,7 +1,8 @@
-// npm run bench:etcd: three replicas of eraft and three members of etcd, on one machine and one disk, in turns.
+// npm run bench:etcd: compares three eraft nodes with three etcd members, in interleaved rounds on one machine and one
+// disk.
 //
-// All processes run from beginning to end, the idle ones too; what that costs is measured and told.
-// Start at works.ts (what is measured), then systems.ts (how).
+// Both clusters stay up for the whole run, so the report includes their idle CPU and memory usage. Read works.ts first
+// (the workloads), then systems.ts (how they are run).
 import { setTimeout as delay } from 'node:timers/promises';
 import { Option } from 'commander';
 import {
@@ -32,16 +33,16 @@ interface EtcdOptions extends CommonOptions {
 const IDLE_SECONDS = 5;
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'three replicas of eraft beside three members of etcd, everything synced';
+  const about = 'compare three eraft nodes with three etcd members, with all writes synced';
   const command = benchCommand('etcd', about, WORKS, { rounds: 3, seconds: 10 })
-    .option('--in-flight <numbers>', `of ${IN_FLIGHT_KNOWN.join(', ')}; with commas between`, inFlightList)
+    .option('--in-flight <numbers>', `numbers of concurrent callers (comma-separated): ${IN_FLIGHT_KNOWN.join(', ')}`, inFlightList)
     .addOption(
-      new Option('--server <name>', 'what eraft serves with; ws: beside uWebSockets.js')
+      new Option('--server <name>', 'HTTP backend of eraft; with ws, uWebSockets.js is also measured for comparison')
         .choices(['uws', 'ws'])
         .default('uws'),
     )
     .addOption(
-      new Option('--etcd <source>', 'built with Go, or the package of Debian')
+      new Option('--etcd <source>', 'build etcd with Go, or use the Debian package')
         .choices(['auto', 'go', 'debian'])
         .default('auto'),
     );
@@ -51,7 +52,7 @@ export async function main(argv: readonly string[]): Promise<number> {
 function inFlightList(given: string): number[] {
   const counts = given.split(',').map(Number);
   const unknown = counts.filter((count) => !IN_FLIGHT_KNOWN.includes(count));
-  if (unknown.length > 0) throw new UsageError(`--in-flight is of ${IN_FLIGHT_KNOWN.join(', ')}, not ${given}`);
+  if (unknown.length > 0) throw new UsageError(`invalid --in-flight ${given}; expected one or more of ${IN_FLIGHT_KNOWN.join(', ')}`);
   return counts;
 }
 
@@ -70,12 +71,12 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
   for (const row of rows) measured.push(await measureRow(row, systems, options, context));
   const loads =
     programs.loadTool === undefined
-      ? 'callers over node:http2 (random keys; slower than its own tool)'
-      : 'its own tool (reads: one key)';
+      ? 'gRPC calls over node:http2 (random keys; slower than the etcd benchmark tool)'
+      : 'the etcd benchmark tool (reads use one key)';
   process.stdout.write(
-    `\neraft ${versions.eraft} (serving with ${options.server}) beside etcd ${versions.etcd}, loaded with ${loads}\n` +
+    `\neraft ${versions.eraft} (HTTP backend: ${options.server}) vs etcd ${versions.etcd}; load on etcd from ${loads}\n` +
       `${renderMachine(report.machine)}${renderIdle(idle)}\n${renderRows(measured, options.server)}` +
-      `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ratios: eraft / etcd. docs/benchmarks.md says how to read them\n`,
+      `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ratios are eraft / etcd. See docs/benchmarks.md for how to read them\n`,
   );
   const { rounds, seconds, server } = options;
   writeJson(options.json, { ...report, versions, rounds, seconds, server, etcdLoad: loads, idle, rows: measured });

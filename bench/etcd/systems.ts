@@ -1,4 +1,4 @@
-// The systems that are compared, behind one face.
+// Runs eraft and etcd through a common interface.
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { fillEraft, type LoadFigures, loadEraft } from '../lib/eraft-load.js';
@@ -14,7 +14,7 @@ export type FrontName = 'uws' | 'ws';
 export interface StoreSystem {
   readonly name: SystemName;
   readonly pids: readonly number[];
-  /** Sees to it that it holds so many keys. */
+  /** Ensures that the system holds at least `keys` keys. */
   fill(keys: number): Promise<void>;
   load(row: Row, seconds: number): Promise<LoadFigures>;
 }
@@ -56,7 +56,10 @@ export async function startEtcd({ place, note }: BenchContext, programs: EtcdPro
   };
 }
 
-/** Every system is filled from its first key on, so what it holds is told by a number. */
+/**
+ * Wraps `fill` to skip redundant calls. Keys are numbered from zero, so a count identifies the keys that are already
+ * written.
+ */
 function fillOnce(name: SystemName, fill: (keys: number) => Promise<void>, note: BenchContext['note']) {
   let held = 0;
   return async (keys: number): Promise<void> => {

@@ -1,4 +1,4 @@
-// The table of `bench:etcd`, for people and as JSON.
+// Builds the result rows of `bench:etcd`, and formats them as a table.
 import type { LoadFigures } from '../lib/eraft-load.js';
 import { figure, ratio, table, times } from '../lib/report.js';
 import type { Measured } from '../lib/rounds.js';
@@ -12,13 +12,13 @@ export interface EtcdRow {
   readonly keys: number;
   readonly eraft: LoadFigures;
   readonly etcd: LoadFigures;
-  /** With `--server ws`: the same load on replicas that serve with uWebSockets.js. */
+  /** Only with `--server ws`: the same load on nodes that use uWebSockets.js. */
   readonly eraftOnUws?: LoadFigures;
-  /** eraft over etcd, figure by figure. */
+  /** eraft divided by etcd, for each metric. */
   readonly ratios: LoadRatios;
-  /** With `--server ws`: eraft on ws over eraft on uWebSockets.js. */
+  /** Only with `--server ws`: eraft on ws divided by eraft on uWebSockets.js. */
   readonly ratiosToUws?: LoadRatios;
-  /** Every measurement that the medians above are taken from. */
+  /** The individual measurements from which the medians are computed. */
   readonly rounds: Readonly<Record<string, readonly LoadFigures[]>>;
 }
 
@@ -39,13 +39,13 @@ export function etcdRow(
 ): EtcdRow {
   const median = (name: SystemName): LoadFigures | undefined => measured[name]?.median;
   const [eraft, etcd, eraftOnUws] = [median('eraft'), median('etcd'), median('eraftOnUws')];
-  if (eraft === undefined || etcd === undefined) throw new RangeError('a row has eraft and etcd');
+  if (eraft === undefined || etcd === undefined) throw new RangeError('a row requires measurements of both eraft and etcd');
   const rounds = Object.fromEntries(Object.entries(measured).map(([name, each]) => [name, each.rounds]));
   const uws = eraftOnUws === undefined ? {} : { eraftOnUws, ratiosToUws: ratiosOf(eraft, eraftOnUws) };
   return { work, inFlight, connections, keys, eraft, etcd, ...uws, ratios: ratiosOf(eraft, etcd), rounds };
 }
 
-const HEADER = ['work', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
+const HEADER = ['workload', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
 
 export function renderRows(rows: readonly EtcdRow[], front: FrontName): string {
   const lines = rows.flatMap((row) => {
@@ -65,18 +65,18 @@ function cells(figures: LoadRatios, show: (value: number | undefined) => string)
   return [figures.opsPerSecond, figures.p50Ms, figures.p99Ms, figures.cpuMicrosPerOp].map(show);
 }
 
-/** What the processes of a system take while nobody asks them anything. */
+/** The resource usage of a system without load. */
 export interface Idle {
-  /** Resident memory, process by process. */
+  /** The resident set size of each process. */
   readonly rssBytes: readonly number[];
-  /** Processor time of all of them: 1 is one core. */
+  /** The total CPU usage of all processes; 1 is one full core. */
   readonly cpuShare: number;
 }
 
 export function renderIdle(idle: Readonly<Record<string, Idle>>): string {
   const lines = Object.entries(idle).map(([name, { rssBytes, cpuShare }]) => {
     const megabytes = rssBytes.map((bytes) => Math.round(bytes / 1e6)).join(', ');
-    return `  ${name}: ${megabytes} MB, ${(cpuShare * 100).toFixed(1)} % of a core for all`;
+    return `  ${name}: ${megabytes} MB, ${(cpuShare * 100).toFixed(1)} % of a core in total`;
   });
   return `idle processes, before any load:\n${lines.join('\n')}\n`;
 }

@@ -1,4 +1,4 @@
-// The rows of the table: what is asked of every system, and by how many callers at once.
+// The scenarios to measure: each workload at several concurrency levels.
 import { UsageError } from '../lib/errors.js';
 
 export const WORKS = ['put', 'put-steady', 'get-linearizable', 'get-linearizable-1m', 'get-stale'] as const;
@@ -6,18 +6,21 @@ export type Work = (typeof WORKS)[number];
 
 export const KEY_BYTES = 8;
 export const VALUE_BYTES = 256;
-/** Puts a second of `put-steady`: so few that each one meets idle processes. */
+/** Puts per second in `put-steady`. The rate is so low that each put finds the servers idle. */
 const STEADY_RATE = 500;
 export const WARMUP_SECONDS = 2;
 
 export interface Row {
   readonly work: Work;
-  /** Callers, each with one unanswered operation. */
+  /** The number of callers. Each has one operation in flight. */
   readonly inFlight: number;
-  /** What they share. */
+  /** The number of connections that the callers share. */
   readonly connections: number;
   readonly keys: number;
-  /** Operations a second, whatever the answers do. Default: each answer starts the next one. */
+  /**
+   * Operations per second, as an open loop. By default the load is a closed loop: each response triggers the next
+   * request.
+   */
   readonly rate?: number;
 }
 
@@ -28,17 +31,17 @@ const IN_FLIGHT: Readonly<Record<Work, readonly number[]>> = {
   'put-steady': [8],
   'get-linearizable': [1, 64, 1000],
   'get-stale': [1, 1000],
-  'get-linearizable-1m': [1000], // last: the store is larger from then on
+  'get-linearizable-1m': [1000], // Runs last, because it leaves the store larger.
 };
 
 export const IN_FLIGHT_KNOWN: readonly number[] = [...new Set(Object.values(IN_FLIGHT).flat())].sort((a, b) => a - b);
 
-/** A thousand callers share a hundred connections, fewer have one each. */
+/** Each caller has its own connection, up to a limit of 100 connections. */
 const connectionsFor = (inFlight: number): number => Math.min(inFlight, 100);
 
 /**
- * @param inFlight - these counts alone
- * @throws UsageError when that leaves nothing
+ * @param inFlight - Selects the scenarios with these concurrency levels.
+ * @throws UsageError if no scenario matches.
  */
 export function rowsOf(works: readonly Work[], inFlight: readonly number[] = IN_FLIGHT_KNOWN): Row[] {
   const order = Object.keys(IN_FLIGHT) as Work[];
@@ -56,5 +59,5 @@ export function rowsOf(works: readonly Work[], inFlight: readonly number[] = IN_
         })),
     );
   if (rows.length > 0) return rows;
-  throw new UsageError(`${works.join(', ')} with ${inFlight.join(', ')} in flight: there is no such row`);
+  throw new UsageError(`no scenario runs ${works.join(', ')} with ${inFlight.join(', ')} in flight`);
 }

@@ -1,6 +1,7 @@
-// Writes to eraft at a steady rate, whatever becomes of the replicas. bench/etcd/go/writes does the same to etcd.
+// A child process that writes to eraft at a steady rate while nodes fail. bench/etcd/go/writes does the same for etcd.
 //
-// In:  endpoints and rate as arguments; then lines. Out: for each line what was seen since the one before, as JSON.
+// Its arguments are the endpoints and the rate. For each line on standard input, it prints the `WriterStats` since the
+// previous line as JSON.
 import { createInterface } from 'node:readline';
 import { Client } from '../../ts/client/client.js';
 import { startedAs } from '../lib/command.js';

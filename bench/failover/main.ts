@@ -1,4 +1,5 @@
-// npm run bench:failover: how long can nobody write when the leader stops or dies, or when all members are restarted in turn?
+// npm run bench:failover: measures how long writes are unavailable when the leader is stopped or killed, and during a
+// rolling restart.
 import type { Command } from 'commander';
 import { findEtcd } from '../etcd/etcd-programs.js';
 import {
@@ -24,12 +25,12 @@ interface FailoverOptions extends PlaceOptions {
   readonly alone?: boolean;
 }
 
-/** Of one system in one trial. */
+/** The results of one system in one kind of trial. */
 export interface FailoverFigures {
   readonly medianMs: number;
   readonly worstMs: number;
   readonly errors: number;
-  /** Each time. */
+  /** One element per repetition. */
   readonly gaps: readonly Gap[];
 }
 
@@ -41,17 +42,17 @@ export interface FailoverRow {
 
 const TITLES: Readonly<Record<Trial, string>> = {
   stop: 'leader stopped (SIGTERM)',
-  rolling: 'all restarted in turn',
+  rolling: 'rolling restart',
   kill: 'leader killed (SIGKILL)',
 };
 
 function failoverCommand(): Command {
-  const about = 'how long nobody can write when the leader stops or dies, and when all members are restarted in turn';
+  const about = 'measure how long writes are unavailable when the leader is stopped or killed, and during a rolling restart';
   return placedCommand('failover', about, TRIALS)
-    .option('--rate <number>', 'puts a second, whatever happens', wholeNumber(1, 1_000_000), 2_000)
-    .option('--rounds <number>', 'planned stops, and rolling restarts, of each system', wholeNumber(1, 999), 5)
-    .option('--kills <number>', 'of the leader of each system', wholeNumber(1, 9_999), 10)
-    .option('--alone', 'without etcd');
+    .option('--rate <number>', 'puts per second (open loop)', wholeNumber(1, 1_000_000), 2_000)
+    .option('--rounds <number>', 'number of graceful leader stops, and of rolling restarts, per system', wholeNumber(1, 999), 5)
+    .option('--kills <number>', 'number of leader kills per system', wholeNumber(1, 9_999), 10)
+    .option('--alone', 'measure only eraft, without etcd');
 }
 
 export function figuresOf(gaps: readonly Gap[]): FailoverFigures {
@@ -60,7 +61,7 @@ export function figuresOf(gaps: readonly Gap[]): FailoverFigures {
   return { medianMs: median(ms), worstMs: Math.max(...ms), errors, gaps };
 }
 
-/** In turns, a few at a time, so that a machine that slows down does it to both. */
+/** Alternates between the systems every few trials, so that changes in the machine's speed affect both equally. */
 async function measure(
   systems: readonly FailoverSystem[],
   trial: Trial,
@@ -92,14 +93,14 @@ export function render(rows: readonly FailoverRow[]): string {
     const ratios = [ratio(eraft.medianMs, etcd.medianMs), ratio(eraft.worstMs, etcd.worstMs)].map(times);
     return [ours, ['', ...cells('etcd', etcd)], ['', 'eraft / etcd', '', ...ratios, '']];
   });
-  return table(['longest time without a completed write', 'system', 'times', 'median ms', 'worst ms', 'errors'], lines);
+  return table(['longest time without a completed write', 'system', 'trials', 'median ms', 'worst ms', 'errors'], lines);
 }
 
 async function bench(options: FailoverOptions, { place, note, report }: BenchContext): Promise<number> {
   const programs = options.alone === true ? undefined : await findEtcd('auto', place, note);
   const { server, writer, version = 'not measured' } = programs ?? {};
   if (programs !== undefined && writer === undefined)
-    note('without Go there is no client of etcd: eraft is measured alone');
+    note('cannot build the etcd writer without Go; measuring only eraft');
   const systems = [await startEraft(place)];
   if (server !== undefined && writer !== undefined) systems.push(await startEtcd(place, server, writer));
   const rows: FailoverRow[] = [];
@@ -108,7 +109,7 @@ async function bench(options: FailoverOptions, { place, note, report }: BenchCon
   }
   const versions: Readonly<Record<string, string>> = { ...report.versions, etcd: version };
   process.stdout.write(
-    `\neraft ${versions.eraft} beside etcd ${versions.etcd}, ${options.rate} puts a second\n` +
+    `\neraft ${versions.eraft} vs etcd ${versions.etcd}, ${options.rate} puts per second\n` +
       `${renderMachine(report.machine)}\n${render(rows)}`,
   );
   writeJson(options.json, { ...report, versions, rate: options.rate, rows });

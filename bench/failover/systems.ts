@@ -1,4 +1,4 @@
-// The clusters that are compared, behind one face: what can happen to their members, and who writes to them.
+// A common interface to eraft and etcd clusters, for stopping and starting members and for running a writer.
 import { fileURLToPath } from 'node:url';
 import { EtcdCluster } from '../etcd/etcd-cluster.js';
 import { cleanEnvironment, EraftCluster } from '../lib/eraft-cluster.js';
@@ -8,21 +8,21 @@ import { WRITES } from './writes.js';
 
 const ERAFT_WRITES = fileURLToPath(new URL('./eraft-writes.js', import.meta.url));
 
-/** For both: the defaults of both. */
+/** Both systems use these timings, which are also their defaults. */
 const HEARTBEAT_MS = 100;
 const ELECTION_MS = 1_000;
 
 export interface FailoverSystem {
   readonly name: 'eraft' | 'etcd';
-  /** From 1 on. */
+  /** Returns the leader's member number, starting at 1. */
   leader(): Promise<number>;
-  /** SIGTERM. Resolves when the process is gone. */
+  /** Sends SIGTERM and waits for the process to exit. */
   stop(member: number): Promise<void>;
-  /** SIGKILL, likewise. */
+  /** Sends SIGKILL and waits for the process to exit. */
   kill(member: number): Promise<void>;
-  /** Resolves when it has caught up. */
+  /** Restarts a member and waits until it has caught up. */
   start(member: number): Promise<void>;
-  /** Begins to write. */
+  /** Starts a process that writes `rate` puts per second. */
   write(rate: number): Child;
 }
 

@@ -1,4 +1,4 @@
-// What happens to a cluster while it is written to.
+// The faults that are injected while a writer is running.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Child } from '../lib/processes.js';
 import type { FailoverSystem } from './systems.js';
@@ -10,10 +10,10 @@ export type Trial = (typeof TRIALS)[number];
 const MEMBERS = [1, 2, 3];
 
 const WARMUP_MS = 2_000;
-/** Between a member that has come back and the next event: what a supervisor waits for, at least. */
+/** The pause between a member's recovery and the next fault. A process supervisor would wait at least this long. */
 const REST_MS = 500;
 
-/** The same thing, so many times. One gap for each. */
+/** Repeats a trial `count` times, and returns the write gap of each repetition. */
 export async function repeat(system: FailoverSystem, trial: Trial, times: number, rate: number): Promise<Gap[]> {
   const writer = system.write(rate);
   const gaps: Gap[] = [];

@@ -1,8 +1,7 @@
-// What a writer sees of a cluster: how long it had to do without a completed write, and which errors it met.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Seen } from './writes.js';
 
-/** Notes the time between completed writes. */
+/** Tracks write availability as a client sees it: the longest time between completed writes, and the errors. */
 export class Watch {
   #completed = 0;
   #errors: Record<string, number> = {};
@@ -20,6 +19,7 @@ export class Watch {
     this.#errors[code] = (this.#errors[code] ?? 0) + 1;
   }
 
+  /** Returns the statistics since the previous call, and resets them. */
   take(): Seen {
     this.#look();
     const seen = { completed: this.#completed, errors: this.#errors, longestMs: this.#longestMs };

@@ -1,8 +1,8 @@
-// Writes at a steady rate, from a process of its own, and what it has seen of them.
+// The settings and the protocol of the writer, a child process that puts keys at a steady rate.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Child } from '../lib/processes.js';
 
-/** How a cluster is written to. The same for all systems. */
+/** The same for all systems. */
 export const WRITES = {
   clients: 8,
   keys: 10_000,
@@ -12,12 +12,14 @@ export const WRITES = {
   outstanding: 100_000,
 } as const;
 
-/** Since the last question. The process prints it for each line that it reads. */
+/** Statistics since the previous request. The writer prints them for each line that it reads. */
 export interface Seen {
   readonly completed: number;
-  /** By code. */
+  /** Error counts by error code. */
   readonly errors: Readonly<Record<string, number>>;
-  /** The longest time without a completed write; it may have begun before, and may go on. */
+  /**
+   * The longest time without a completed write. The gap may have started before this interval, and may still be open.
+   */
   readonly longestMs: number;
 }
 
@@ -26,10 +28,15 @@ export interface Gap {
   readonly errors: number;
 }
 
-/** Whatever an event has caused is over when writes have been answered for so long. */
+/**
+ * The cluster counts as recovered after a window of this length in which every write gap is shorter than the window.
+ */
 const CALM_MS = 1_000;
 
-/** What writers notice of an event: the longest time without a completed write, and errors. */
+/**
+ * Runs `event` and waits for the cluster to recover. Returns the longest time without a completed write, and the number
+ * of errors.
+ */
 export async function gapDuring(writer: Child, event: () => Promise<unknown>): Promise<Gap> {
   await ask(writer);
   await event();

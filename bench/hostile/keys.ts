@@ -1,6 +1,6 @@
-// What the processes of bench:hostile share.
+// Constants that the processes of bench:hostile share.
 
-/** What clients do that do their worst. */
+/** The kinds of abusive behaviour; worst.ts implements them. */
 export const KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
 
 export const LARGE_KEY = 'large';

@@ -1,4 +1,4 @@
-// npm run bench:hostile: what others notice when 64 clients do their worst.
+// npm run bench:hostile: measures how 64 abusive clients affect a well-behaved client.
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { Command } from 'commander';
@@ -19,13 +19,16 @@ import { KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX, TARGET_KEY } 
 const WORST = fileURLToPath(new URL('./worst.js', import.meta.url));
 const MIB = 1024 * 1024;
 const VALUE_BYTES = 100;
-/** Callers that wait for their answers, like those of a service. */
+/** The number of closed-loop callers of the well-behaved client. */
 const CALLERS = 8;
-/** The values must not be known to compress, or a scan of them is short. */
+/** The initial size of the value that the `appends` attack extends. */
 const TARGET_BYTES = 900_000;
 const RANGE_KEYS = 20_000;
 
-/** What docs/operations.md promises a replica takes under load, and how much slower others may become. */
+/**
+ * The memory limit per node that docs/operations.md promises under load. `SLOWDOWN_MAX` limits the growth of the p99
+ * latency.
+ */
 const MEMORY_MIB_MAX = 600;
 const SLOWER_MAX = 20;
 
@@ -46,16 +49,16 @@ export interface Measured {
 export interface Hostile {
   readonly undisturbed: Measured;
   readonly disturbed: Measured;
-  /** Of each replica, at its most. */
+  /** The peak resident memory of each node that is still running. */
   readonly memoryMib: readonly number[];
   readonly leadersLost: number;
 }
 
 function hostileCommand(): Command {
-  const about = 'three replica processes, and clients that do their worst: what do the others notice?';
+  const about = 'measure how abusive clients affect a well-behaved client of a three-node cluster';
   return placedCommand('hostile', about, KINDS)
-    .option('--seconds <number>', 'of each of the two measurements', wholeNumber(1, 3_600), 20)
-    .option('--clients <number>', 'that do their worst', wholeNumber(1, 1_024), 64);
+    .option('--seconds <number>', 'duration of each of the two measurements', wholeNumber(1, 3_600), 20)
+    .option('--clients <number>', 'number of abusive clients', wholeNumber(1, 1_024), 64);
 }
 
 async function fill(client: Client): Promise<void> {
@@ -69,7 +72,7 @@ async function fill(client: Client): Promise<void> {
   await client.put(TARGET_KEY, new Uint8Array(TARGET_BYTES));
 }
 
-/** Small gets in a closed loop, for so long. */
+/** Runs small gets in a closed loop for `seconds`. */
 async function measure(client: Client, seconds: number): Promise<Measured> {
   const latencies = new Histogram();
   const end = performance.now() + seconds * 1_000;
@@ -88,7 +91,7 @@ async function measure(client: Client, seconds: number): Promise<Measured> {
   return { perSecond: latencies.count / seconds, p50Ms: ms(50), p99Ms: ms(99), maxMs: latencies.max / 1e6, errors };
 }
 
-/** The most that a process has had in memory. */
+/** Returns the peak resident memory of a process. */
 function peakMibOf(pid: number): number {
   return Number(/^VmHWM:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'latin1'))?.[1]) / 1024;
 }
@@ -106,14 +109,14 @@ async function hostile(
   try {
     await fill(client);
     await measure(client, 1);
-    note(`small gets, ${seconds} s undisturbed`);
+    note(`baseline: small gets for ${seconds} s`);
     const undisturbed = await measure(client, seconds);
     const term = await termOf(cluster);
-    note(`the same, while ${clients} clients do their worst`);
+    note(`under attack: small gets with ${clients} abusive clients`);
     const worst = place.start(process.execPath, [WORST, String(clients), only.join(), ...cluster.endpoints]);
     await measure(client, 1);
     const disturbed = await measure(client, seconds);
-    if (!worst.running) throw worst.failure('has ended');
+    if (!worst.running) throw worst.failure('exited during the measurement');
     const memoryMib = cluster.pids.map(peakMibOf);
     await worst.stop();
     return { undisturbed, disturbed, memoryMib, leadersLost: (await termOf(cluster)) - term };
@@ -123,16 +126,16 @@ async function hostile(
   }
 }
 
-/** Each goal, whether it is met, and by what. */
+/** Returns one table row per goal: its name, the measured value, the limit, and 'met' or 'missed'. */
 export function verdictOf({ undisturbed, disturbed, memoryMib, leadersLost }: Hostile): readonly (readonly string[])[] {
   const slower = disturbed.p99Ms / undisturbed.p99Ms;
   const memory = Math.max(...memoryMib);
   const goal = (name: string, value: string, most: string, met: boolean) => [name, value, most, met ? 'met' : 'missed'];
   return [
-    goal('p99 of small gets', `${figure(slower)}×`, `${SLOWER_MAX}×`, slower <= SLOWER_MAX),
-    goal('memory of a replica, MiB', figure(memory), figure(MEMORY_MIB_MAX), memory <= MEMORY_MIB_MAX),
-    goal('replicas that ended', String(3 - memoryMib.length), '0', memoryMib.length === 3),
-    goal('leaders lost', String(leadersLost), '0', leadersLost === 0),
+    goal('p99 slowdown of small gets', `${figure(slower)}×`, `${SLOWER_MAX}×`, slower <= SLOWER_MAX),
+    goal('peak memory per node, MiB', figure(memory), figure(MEMORY_MIB_MAX), memory <= MEMORY_MIB_MAX),
+    goal('nodes that exited', String(3 - memoryMib.length), '0', memoryMib.length === 3),
+    goal('elections', String(leadersLost), '0', leadersLost === 0),
   ];
 }
 
@@ -142,10 +145,10 @@ async function run(options: HostileOptions, context: BenchContext): Promise<numb
     const numbers = [m.perSecond, m.p50Ms, m.p99Ms, m.maxMs].map(figure);
     return [name, ...numbers, String(m.errors)];
   };
-  const rows = [row('undisturbed', found.undisturbed), row('disturbed', found.disturbed)];
-  process.stdout.write(table(['small gets', 'gets/s', 'p50 ms', 'p99 ms', 'longest ms', 'errors'], rows));
+  const rows = [row('baseline', found.undisturbed), row('under attack', found.disturbed)];
+  process.stdout.write(table(['small gets', 'gets/s', 'p50 ms', 'p99 ms', 'max ms', 'errors'], rows));
   const verdict = verdictOf(found);
-  process.stdout.write(`\n${table(['goal', 'found', 'at most', ''], verdict)}`);
+  process.stdout.write(`\n${table(['goal', 'measured', 'limit', ''], verdict)}`);
   writeJson(options.json, { ...context.report, ...found, rows: verdict });
   return verdict.every((goal) => goal.at(-1) === 'met') ? 0 : 1;
 }

@@ -1,18 +1,18 @@
-// A process of clients that each do their worst, until standard input ends: what bench:hostile sets upon a cluster.
+// The child process of bench:hostile that runs the abusive clients. It exits when its standard input closes.
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client/client.js';
 import { startedAs } from '../lib/command.js';
 import { KINDS, LARGE_KEY, RANGE_PREFIX, TARGET_KEY } from './keys.js';
 
-/** What one client does again and again. It may fail: refusing is the server's right. */
+/** One iteration of an attack. Errors are expected, because the server may reject the requests. */
 type Worst = (client: Client, endpoint: string) => Promise<unknown>;
 
 const READS_AT_ONCE = 64;
 const APPENDS_AT_ONCE = 1_000;
 const SCANS_HELD = 8;
 const UNREAD_MS = 10_000;
-/** After a refusal: a client without manners, not without sense. */
+/** The pause between iterations, so that a client whose requests are rejected does not spin. */
 const REFUSED_PAUSE_MS = 10;
 
 const WORST: Readonly<Record<(typeof KINDS)[number], Worst>> = {
@@ -31,6 +31,7 @@ function settled(count: number, call: () => Promise<unknown>): Promise<unknown> 
   return Promise.allSettled(Array.from({ length: count }, call));
 }
 
+/** Requests a full scan over HTTP and never reads the response. */
 function unreadDownload(endpoint: string): Promise<void> {
   const [host = '', port] = endpoint.split(':');
   return new Promise((resolve) => {
@@ -54,7 +55,7 @@ async function misbehave(endpoints: readonly string[], worst: Worst, index: numb
   }
 }
 
-/** @param argv - how many clients, what they do (with commas between), then the endpoints */
+/** @param argv - The number of clients, the comma-separated attack kinds, and then the endpoints. */
 async function main([clients = '1', only = '', ...endpoints]: readonly string[]): Promise<number> {
   process.stdin.resume().once('end', () => process.exit(0));
   const kinds = KINDS.filter((kind) => only.split(',').includes(kind)).map((kind) => WORST[kind]);

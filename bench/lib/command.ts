@@ -1,4 +1,4 @@
-// The command line of a bench: the options that all have, how it ends, what a report begins with.
+// Command-line handling that all benchmarks share: common options, the report header and exit codes.
 import { accessSync, constants, realpathSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -10,7 +10,7 @@ import { ProcessFailed } from './processes.js';
 import { figure, type Report } from './report.js';
 import { Workplace } from './workplace.js';
 
-/** What every bench is told about where it works. */
+/** Options that every benchmark accepts: the JSON output file, and the parent directory for temporary data. */
 export interface PlaceOptions {
   readonly json?: string;
   readonly dir?: string;
@@ -22,12 +22,12 @@ export interface CommonOptions extends PlaceOptions {
   readonly only?: readonly string[];
 }
 
-/** For commander: a whole number within bounds, or a clear refusal. */
+/** Returns a commander option parser that accepts an integer from `min` to `max`. */
 export function wholeNumber(least: number, most = 1_000_000_000): (given: string) => number {
   return (given) => {
     const value = /^\d+$/.test(given) ? Number(given) : Number.NaN;
     if (value >= least && value <= most) return value;
-    throw new InvalidArgumentError(`It must be a whole number from ${least} to ${most}.`);
+    throw new InvalidArgumentError(`Expected an integer from ${least} to ${most}.`);
   };
 }
 
@@ -38,7 +38,11 @@ function list(given: string): string[] {
     .filter((part) => part !== '');
 }
 
-/** @param rows - the names that `--only` knows */
+/**
+ * Creates a command with the base options plus `--rounds` and `--seconds`.
+ *
+ * @param caseNames - The values that `--only` accepts.
+ */
 export function benchCommand(
   name: string,
   about: string,
@@ -46,44 +50,52 @@ export function benchCommand(
   defaults: { readonly rounds: number; readonly seconds: number },
 ): Command {
   return placedCommand(name, about, rows)
-    .option('--rounds <number>', 'measure each system so often; the median counts', wholeNumber(1, 99), defaults.rounds)
-    .option('--seconds <number>', 'of each measurement', wholeNumber(1, 3_600), defaults.seconds);
+    .option('--rounds <number>', 'measurements per system; the median is reported', wholeNumber(1, 99), defaults.rounds)
+    .option('--seconds <number>', 'duration of each measurement', wholeNumber(1, 3_600), defaults.seconds);
 }
 
-/** With the options that each bench has. @param rows - the names that `--only` knows */
+/**
+ * Creates a command with the options that every benchmark has.
+ *
+ * @param caseNames - The values that `--only` accepts.
+ */
 export function placedCommand(name: string, about: string, rows: readonly string[]): Command {
   return new Command(`npm run bench:${name} --`)
     .description(about)
-    .option('--only <names>', `of ${rows.join(', ')}; with commas between`, (given) => chosenOf(rows, list(given)))
-    .option('--json <file>', 'write the figures to a file, too')
-    .option('--dir <folder>', 'where to put data while it runs (default: in the cache folder of the user)')
+    .option('--only <names>', `run only these cases (comma-separated): ${rows.join(', ')}`, (given) => chosenOf(rows, list(given)))
+    .option('--json <file>', 'also write the results to this file as JSON')
+    .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
     .allowExcessArguments(false);
 }
 
-/** @throws UsageError for a name that is not there */
+/**
+ * Returns the `names` that `only` selects, in their original order, or all of them if `only` is undefined.
+ *
+ * @throws UsageError if `only` is empty or contains an unknown name.
+ */
 export function chosenOf<T extends string>(names: readonly T[], only: readonly string[] | undefined): readonly T[] {
   if (only === undefined) return names;
   const unknown = only.filter((name) => !(names as readonly string[]).includes(name));
-  if (unknown.length > 0) throw new UsageError(`--only knows no ${unknown.join(', ')}; it knows ${names.join(', ')}`);
-  if (only.length === 0) throw new UsageError(`--only names nothing; it knows ${names.join(', ')}`);
+  if (unknown.length > 0) throw new UsageError(`--only: unknown name ${unknown.join(', ')}; expected one of ${names.join(', ')}`);
+  if (only.length === 0) throw new UsageError(`--only is empty; expected one or more of ${names.join(', ')}`);
   return names.filter((name) => only.includes(name));
 }
 
-/** What `work` is given besides the options. */
+/** The environment that `runBench` passes to a benchmark. */
 export interface BenchContext {
   readonly place: Workplace;
-  /** What every report begins with. */
+  /** The fields that every report has. */
   readonly report: Omit<Report<never>, 'rows'>;
-  /** A line of progress, on standard error. */
+  /** Writes a progress line to standard error. */
   note(text: string): void;
 }
 
 /**
- * Reads the options, does the work in a fresh folder, and leaves neither data nor processes behind.
+ * Parses the command line, runs the benchmark in a new workspace, and then removes its data and child processes.
  *
- * @param work - may return an exit code; none is 0
- * @returns the exit code: 0, 1 for a failure, 2 for a wrong command line
+ * @param run - The benchmark. It may return an exit code; undefined counts as 0.
+ * @returns The exit code: 0 for success, 1 for a failure, 2 for a usage error.
  */
 export async function runBench<O extends PlaceOptions>(
   command: Command,
@@ -95,7 +107,7 @@ export async function runBench<O extends PlaceOptions>(
     command.exitOverride().parse([...argv], { from: 'user' });
     const options = command.opts<O>();
     chosenJsonFile(options.json);
-    if (process.platform !== 'linux') throw new BenchError('the benches read /proc: they need Linux');
+    if (process.platform !== 'linux') throw new BenchError('the benchmarks require Linux because they read /proc');
     place = new Workplace(nameOf(command), options.dir === undefined ? undefined : resolve(options.dir));
     const report = {
       versions: { eraft: VERSION, node: process.version.slice(1) },
@@ -116,13 +128,13 @@ function nameOf(command: Command): string {
   return /bench:([\w-]+)/.exec(command.name())?.[1] ?? 'bench';
 }
 
-/** Known to be writable before the work of an hour is done. */
+/** Checks that the output directory is writable, so that a long run does not fail at its very end. */
 function chosenJsonFile(file: string | undefined): void {
   if (file === undefined) return;
   try {
     accessSync(dirname(resolve(file)), constants.W_OK);
   } catch {
-    throw new UsageError(`--json ${file}: its folder is not there or not writable`);
+    throw new UsageError(`--json ${file}: the directory does not exist or is not writable`);
   }
 }
 
@@ -139,12 +151,12 @@ function exitCodeOf(error: unknown): number {
   return 1;
 }
 
-/** One line for a measurement, as it comes. */
+/** Formats the progress line for one finished measurement. */
 export function progressLine(what: string, system: string, round: number, rounds: number, perSecond: number): string {
   return `${what}, round ${round} of ${rounds}: ${system} ${figure(perSecond)}/s`;
 }
 
-/** Runs `main` when `url` is the module that the process was started with. */
+/** Runs `main` if the module at `url` is the entry point of the process, and not if a test imports it. */
 export async function startedAs(url: string, main: (argv: readonly string[]) => Promise<number>): Promise<void> {
   const started = process.argv[1];
   if (started === undefined || realpathSync(started) !== fileURLToPath(url)) return;

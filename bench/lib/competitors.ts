@@ -1,4 +1,5 @@
-// The other systems: built or installed once, in the user's cache folder, used by every clone from then on.
+// Finds and caches the systems that eraft is compared with. Each is built or installed once in the user's cache
+// directory, which all clones of the repository share.
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
@@ -11,7 +12,7 @@ export function cacheFolder(): string {
   return join(ERAFT_CACHE || join(XDG_CACHE_HOME || join(homedir(), '.cache'), 'eraft'), 'bench');
 }
 
-/** Changes with the content of any of the files, and with `more`. */
+/** Returns a hash of the files' contents, `extraInputs`, the platform and the CPU architecture. */
 export function fingerprintOf(files: readonly string[], more: readonly string[] = []): string {
   const hash = createHash('sha256').update(JSON.stringify([process.platform, process.arch, ...more]));
   for (const file of files) hash.update(readFileSync(file)).update('\0');
@@ -19,13 +20,14 @@ export function fingerprintOf(files: readonly string[], more: readonly string[] 
 }
 
 /**
- * The folder of something that is made once.
+ * Returns the cache directory of a build, and runs the build first if it is not cached.
  *
- * Claim: what is in the folder is complete.
- * Why:   it is made aside and renamed when it is done; of two that make it at once, the first one wins.
+ * Claim:   the returned directory is complete.
+ * Why:     the build runs in a staging directory, which is renamed on success. If two processes build concurrently, the
+ *          first rename wins.
  *
- * @param fingerprint - of all that it is made from; another one is another folder
- * @param make - fills the empty folder that it is given
+ * @param fingerprint - A hash of all build inputs. Each fingerprint has its own directory.
+ * @param build - Fills the empty directory that it receives.
  */
 export async function madeOnce(
   name: string,
@@ -49,7 +51,7 @@ export async function madeOnce(
   return folder;
 }
 
-/** The first place in PATH, or in `more`, where there is such a program. */
+/** Searches PATH and then `extraDirs` for a program. Returns its path, or undefined if it is not found. */
 export function findProgram(name: string, more: readonly string[] = []): string | undefined {
   const folders = [...(process.env.PATH ?? '').split(':'), ...more];
   return folders.map((folder) => join(folder, name)).find((path) => existsSync(path));

@@ -1,4 +1,4 @@
-// eraft as its users run it: replica processes of the command line, on this machine.
+// A local eraft cluster in which each node is an `eraft serve` process, as in production.
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,22 +9,22 @@ import type { Workplace } from './workplace.js';
 
 const MAIN = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 
-/** Starts the command line of eraft: what it takes to call it `eraft`. */
+/** The program and leading arguments that run the `eraft` CLI. */
 export const ERAFT = [process.execPath, [MAIN]] as const;
 
 export interface EraftClusterOptions {
   readonly replicas: number;
-  /** Within the workplace; default: eraft. */
+  /** The cluster's subdirectory in the workspace. Default: `eraft`. */
   readonly name?: string;
-  /** Further flags of `eraft serve`. */
+  /** Extra flags for `eraft serve`. */
   readonly flags?: readonly string[];
 }
 
-/** A log of gigabytes is read before. */
+/** Long, because a node may have to read gigabytes of log before it serves. */
 const SERVING_TIMEOUT_MS = 120_000;
 const CATCH_UP_TIMEOUT_MS = 3_600_000;
 
-/** What `/v1/status` says of one replica. */
+/** The fields of a node's entry in `/v1/status` that the benchmarks use. */
 export interface ReplicaFacts {
   readonly id: number;
   readonly reachable: boolean;
@@ -39,25 +39,28 @@ interface Status {
   readonly replicas: readonly ReplicaFacts[];
 }
 
-/** Without options that the environment would set for all replicas, or for the load, alike. */
+/** Returns the environment without `ERAFT_*` variables, which would reconfigure the nodes and the load generator. */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_')));
 }
 
 export class EraftCluster {
-  /** host:port for clients, by replica. */
+  /** The client address (`host:port`) of each node, in order of node id. */
   readonly endpoints: readonly string[];
-  readonly #start: (place: number, joins: boolean) => Child;
+  readonly #start: (nodeId: number, joins: boolean) => Child;
   readonly #children: Child[];
 
-  /** @param start - the process of a place, from 1 on; `joins`: on an empty disk, as a new member */
-  private constructor(endpoints: readonly string[], start: (place: number, joins: boolean) => Child) {
+  /**
+   * @param spawnNode - Starts the process of a node; ids start at 1. With `joining`, it erases the data directory and
+   *   joins the cluster as a new node.
+   */
+  private constructor(endpoints: readonly string[], start: (nodeId: number, joins: boolean) => Child) {
     this.endpoints = endpoints;
     this.#start = start;
     this.#children = endpoints.map((_, i) => start(i + 1, false));
   }
 
-  /** Resolves when there is a leader. */
+  /** Starts the nodes and waits for a leader. */
   static async start(place: Workplace, options: EraftClusterOptions): Promise<EraftCluster> {
     const { replicas, name = 'eraft', flags = [] } = options;
     const ports = await choosePorts(0, 2 * replicas);
@@ -65,7 +68,7 @@ export class EraftCluster {
     const peers = ports.slice(replicas).map((port) => `127.0.0.1:${port}`);
     const all = peers.map((address, i) => `${i + 1}=${address}`).join(',');
     const cluster = new EraftCluster(endpoints, (replica, joins) => {
-      const dataDir = join(place.folder, name, `replica-${replica}`);
+      const dataDir = join(place.folder, name, `node-${replica}`);
       if (joins) rmSync(dataDir, { recursive: true, force: true });
       mkdirSync(dataDir, { recursive: true });
       const [program, before] = ERAFT;
@@ -81,17 +84,21 @@ export class EraftCluster {
     return cluster;
   }
 
-  /** Of those that run. */
+  /** The process ids of the running nodes. */
   get pids(): readonly number[] {
     return this.#children.filter((child) => child.running).map((child) => child.pid);
   }
 
-  /** Where the leader serves clients, now. @throws ProcessFailed when there is none within seconds */
+  /**
+   * Returns the client address of the current leader.
+   *
+   * @throws ProcessError if no leader is elected within 30 seconds.
+   */
   async leader(): Promise<string> {
     return this.endpoints[(await this.leaderId()) - 1] ?? '';
   }
 
-  /** @throws ProcessFailed when there is none within seconds */
+  /** @throws ProcessError if no leader is elected within 30 seconds. */
   async leaderId(): Promise<number> {
     let found: number | null = null;
     const running = this.#children.find((child) => child.running);
@@ -102,29 +109,32 @@ export class EraftCluster {
     return found ?? 0;
   }
 
-  /** What the replicas that run say of all. */
+  /** Returns the status of every node, or an empty array if the status request fails. */
   async facts(): Promise<readonly ReplicaFacts[]> {
     return (await this.#status())?.replicas ?? [];
   }
 
-  /** SIGKILL. Resolves when it is gone. */
+  /** Sends SIGKILL and waits for the process to exit. */
   async killReplica(replica: number): Promise<void> {
     const child = this.#child(replica);
     child.kill();
     await child.ended;
   }
 
-  /** SIGTERM. Resolves when it is gone. */
+  /** Sends SIGTERM and waits for the process to exit. */
   async stopReplica(replica: number): Promise<void> {
     await this.#child(replica).stop();
   }
 
-  /** Starts one that has ended. Resolves when it serves. */
+  /** Restarts a stopped node and waits until it serves. */
   startReplica(replica: number): Promise<void> {
     return this.#replaceProcess(replica, false);
   }
 
-  /** A new machine in the place of one that has ended, and whose disk is lost. Resolves when it serves, as a learner. */
+  /**
+   * Simulates the replacement of a stopped node whose disk is lost: starts a new node on its addresses with an empty
+   * data directory, and waits until it serves as a learner.
+   */
   joinInPlaceOf(replica: number): Promise<void> {
     return this.#replaceProcess(replica, true);
   }
@@ -135,7 +145,7 @@ export class EraftCluster {
     await serving(child);
   }
 
-  /** Resolves when the replica has applied what was committed when it was first asked. */
+  /** Waits until the node has applied all entries that were committed at the time of the call. */
   async caughtUp(replica: number): Promise<void> {
     let goal = 0;
     await this.#child(replica).ready(async () => {
@@ -151,11 +161,11 @@ export class EraftCluster {
 
   #child(replica: number): Child {
     const child = this.#children[replica - 1];
-    if (child === undefined) throw new RangeError(`no replica ${replica}`);
+    if (child === undefined) throw new RangeError(`unknown node ${replica}`);
     return child;
   }
 
-  /** As the first replica that runs sees it. */
+  /** Fetches the cluster status from the first running node. Returns undefined if the request fails. */
   async #status(): Promise<Status | undefined> {
     const endpoint = this.endpoints[this.#children.findIndex((child) => child.running)];
     const url = `http://${endpoint}/v1/status`;

@@ -1,23 +1,23 @@
-// Load on eraft with its own tool, `eraft bench`, in a process of its own.
+// Generates load on eraft by running `eraft bench` in a child process.
 import type { BenchResult } from '../../ts/cli/bench/report.js';
 import { cleanEnvironment, ERAFT, type EraftCluster } from './eraft-cluster.js';
 import { BenchError } from './errors.js';
 import { CpuMeter } from './processes.js';
 import type { Workplace } from './workplace.js';
 
-/** What every system of a macro bench is measured by. */
+/** The metrics that the cluster benchmarks report for each system. */
 export interface LoadFigures {
   readonly opsPerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** User and system time of all processes, client included, for each operation. */
+  /** User and system CPU time per operation, summed over the servers and the client. */
   readonly cpuMicrosPerOp: number | undefined;
 }
 
 export interface EraftLoad {
   readonly workload: 'put' | 'get';
   readonly connections: number;
-  /** Of each connection. */
+  /** Operations in flight per connection. */
   readonly inFlight: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
@@ -25,7 +25,10 @@ export interface EraftLoad {
   readonly keyBytes: number;
   readonly valueBytes: number;
   readonly consistency?: 'linearizable' | 'stale';
-  /** Operations a second, whatever the answers do; default: each answer starts the next one. */
+  /**
+   * Operations per second, as an open loop. By default the load is a closed loop: each response triggers the next
+   * request.
+   */
   readonly rate?: number;
 }
 
@@ -46,12 +49,12 @@ export async function loadEraft(place: Workplace, cluster: EraftCluster, load: E
   return figuresOf('eraft', result, servers);
 }
 
-/** @throws BenchError for a load that was answered with errors, or not at all */
+/** @throws BenchError if any operation failed, or if none completed. */
 export function figuresOf(system: string, result: BenchResult, servers: CpuMeter): LoadFigures {
   const errors = Object.entries(result.errors).map(([code, count]) => `${count} × ${code}`);
-  if (errors.length > 0) throw new BenchError(`${system} answered with errors: ${errors.join(', ')}`);
+  if (errors.length > 0) throw new BenchError(`${system} returned errors: ${errors.join(', ')}`);
   const percentiles = (result.kinds.put ?? result.kinds.get)?.latency?.percentilesUs;
-  if (percentiles === undefined) throw new BenchError(`${system} answered nothing`);
+  if (percentiles === undefined) throw new BenchError(`${system} completed no operations`);
   const serverMicros = servers.between(Date.parse(result.startedAt), Date.parse(result.endedAt));
   return {
     opsPerSecond: result.operations / result.seconds,

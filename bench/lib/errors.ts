@@ -1,4 +1,4 @@
-/** Something wrong with the command line: told without a stack, exit 2. */
+/** An invalid command line. It is printed without a stack trace, and the exit code is 2. */
 export class UsageError extends Error {
   constructor(message: string) {
     super(message);
@@ -6,7 +6,10 @@ export class UsageError extends Error {
   }
 }
 
-/** Something that the machine lacks, or a system that did not do its part: told without a stack, exit 1. */
+/**
+ * A missing prerequisite, or a failure of a system under test. It is printed without a stack trace, and the exit code
+ * is 1.
+ */
 export class BenchError extends Error {
   constructor(message: string) {
     super(message);

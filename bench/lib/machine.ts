@@ -1,4 +1,4 @@
-// What figures depend on: the machine, its disk, and Node.
+// Describes the environment that the results depend on: the machine, its disk and the Node.js version.
 import { closeSync, fdatasyncSync, openSync, readFileSync, realpathSync, rmSync, writeSync } from 'node:fs';
 import { arch, cpus, release, totalmem, type } from 'node:os';
 import { join } from 'node:path';
@@ -12,7 +12,7 @@ export interface Machine {
   readonly arch: string;
   readonly fileSystem: string;
   readonly node: string;
-  /** Write 4 KiB and fdatasync, in milliseconds, median: into a file that was written before, and at its end. */
+  /** Median milliseconds to write 4 KiB and call fdatasync, when overwriting existing blocks and when appending. */
   readonly fdatasyncMs: { readonly overwriting: number; readonly appending: number };
 }
 
@@ -29,7 +29,7 @@ export function describeMachine(folder: string): Machine {
   };
 }
 
-/** ext4, xfs, tmpfs, …: of the mount that the folder is in. 'unknown' where Linux does not tell. */
+/** Returns the type of the file system that contains `dir` (ext4, xfs, tmpfs, ...), or 'unknown'. */
 export function fileSystemOf(folder: string): string {
   try {
     return fileSystemIn(readFileSync('/proc/self/mountinfo', 'utf8'), realpathSync(folder));
@@ -38,7 +38,10 @@ export function fileSystemOf(folder: string): string {
   }
 }
 
-/** @param mountInfo - as in /proc/self/mountinfo: …, mount point (the 5th), …, `-`, type, … */
+/**
+ * @param mountInfo - The contents of /proc/self/mountinfo. The mount point is the fifth field of a line, and the file
+ *   system type follows the `-` separator.
+ */
 export function fileSystemIn(mountInfo: string, folder: string): string {
   let best = { point: '', type: 'unknown' };
   for (const line of mountInfo.split('\n')) {
@@ -46,7 +49,7 @@ export function fileSystemIn(mountInfo: string, folder: string): string {
     const point = before.split(' ')[4];
     if (point === undefined) continue;
     const within = point === '/' || folder === point || folder.startsWith(`${point}/`);
-    // Of two mounts in one place, the later one is seen.
+    // A later mount on the same mount point hides the earlier one.
     if (within && point.length >= best.point.length) best = { point, type: after.split(' ')[0] ?? 'unknown' };
   }
   return best.type;
@@ -78,10 +81,10 @@ function probeSync(folder: string): { overwriting: number; appending: number } {
   }
 }
 
-/** For the first lines of a report. */
+/** Formats the machine description for the report header. */
 export function renderMachine(machine: Machine): string {
   const { cpu, cores, memoryBytes, kernel, fileSystem, node, fdatasyncMs } = machine;
   const memory = `${Math.round(memoryBytes / 2 ** 30)} GiB`;
-  const sync = `fdatasync of 4 KiB ${fdatasyncMs.overwriting} ms overwriting, ${fdatasyncMs.appending} ms appending`;
+  const sync = `4 KiB write + fdatasync: ${fdatasyncMs.overwriting} ms overwriting, ${fdatasyncMs.appending} ms appending`;
   return `${cpu}, ${cores} cores, ${memory}, ${kernel}, Node ${node.slice(1)}\n${fileSystem}, ${sync}\n`;
 }

@@ -1,14 +1,14 @@
-// Processes of a bench: started, watched, counted, ended. What they use is read from /proc.
+// Starts and stops the child processes of a benchmark, and reads their CPU and memory usage from /proc.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 
-/** USER_HZ, in which Linux tells times to programs: the same on every machine. */
+/** /proc reports CPU time in ticks of USER_HZ, which is always 100 per second. */
 const MICROS_PER_TICK = 10_000;
 const OUTPUT_CHARS_MAX = 1024 * 1024;
 const SETPRIV = '/usr/bin/setpriv';
 const POLL_MS = 50;
-/** Of a core: a replica that has nothing to do takes less. */
+/** An idle node uses less than this fraction of a core. */
 const IDLE_SHARE = 0.03;
 
 export interface ProcessOptions {
@@ -16,7 +16,7 @@ export interface ProcessOptions {
   readonly env?: NodeJS.ProcessEnv;
 }
 
-/** A process that did not do what it was started for, with the end of what it printed. */
+/** The failure of a child process. The message includes the last 20 lines of its output. */
 export class ProcessFailed extends Error {
   constructor(what: string, output: string) {
     super(output.trim() === '' ? what : `${what}:\n${output.trimEnd().split('\n').slice(-20).join('\n')}`);
@@ -25,8 +25,8 @@ export class ProcessFailed extends Error {
 }
 
 /**
- * A child that lives no longer than we do: the kernel kills it when we die, however that comes.
- * It has a process group of its own, so that Ctrl-C reaches us alone.
+ * A child process that does not outlive the benchmark: if `setpriv` is installed, the kernel kills it when the parent
+ * dies. It runs in its own process group, so Ctrl-C reaches only the parent.
  */
 export class Child {
   readonly name: string;
@@ -46,7 +46,7 @@ export class Child {
       stdio: ['pipe', 'pipe', 'pipe'],
       detached: true,
     });
-    this.#process.stdin?.on('error', () => undefined); // it may end without reading
+    this.#process.stdin?.on('error', () => undefined); // The child may exit without reading its input.
     this.#process.stdout?.setEncoding('utf8').on('data', (text: string) => {
       this.stdout = (this.stdout + text).slice(-OUTPUT_CHARS_MAX);
     });
@@ -79,17 +79,25 @@ export class Child {
     return new ProcessFailed(`${this.name} ${what}${how}`, `${this.stdout}\n${this.stderr}`);
   }
 
-  /** Asks again and again until it is ready. @throws ProcessFailed when it ends instead, or is not ready in time */
+  /**
+   * Polls until `condition` is true.
+   *
+   * @throws ProcessError if the process exits or the timeout expires first.
+   */
   async ready(isReady: () => boolean | Promise<boolean>, timeoutMs = 30_000): Promise<void> {
     const deadline = Date.now() + timeoutMs;
     while (!(await isReady())) {
-      if (!this.running) throw this.failure('ended before it was ready');
+      if (!this.running) throw this.failure('exited before it was ready');
       if (Date.now() > deadline) throw this.failure(`was not ready within ${timeoutMs} ms`);
       await delay(POLL_MS);
     }
   }
 
-  /** For programs that answer each line with one. @throws ProcessFailed when it ends instead */
+  /**
+   * Writes a line to the child's standard input and returns its one-line response.
+   *
+   * @throws ProcessError if the process exits or does not respond.
+   */
   async ask(question: string): Promise<string> {
     const before = this.stdout.length;
     this.#process.stdin?.write(`${question}\n`);
@@ -97,7 +105,7 @@ export class Child {
     return this.stdout.slice(before);
   }
 
-  /** Resolves when it has ended: by itself after SIGTERM, or killed. */
+  /** Sends SIGTERM, then SIGKILL after `graceMs`, and waits for the process to exit. */
   async stop(graceMs = 20_000): Promise<void> {
     if (!this.running) return;
     this.#process.kill('SIGTERM');
@@ -111,13 +119,17 @@ export class Child {
   }
 }
 
-/** The fields of /proc/PID/stat behind the name, which may hold anything. @throws ProcessFailed when there is none */
+/**
+ * Returns the fields of /proc/PID/stat that follow the command name, which may contain spaces and parentheses.
+ *
+ * @throws ProcessError if the process does not exist.
+ */
 function statFields(pid: number | 'self'): string[] {
   try {
     const text = readFileSync(`/proc/${pid}/stat`, 'utf8');
     return text.slice(text.lastIndexOf(')') + 2).split(' ');
   } catch {
-    throw new ProcessFailed(`process ${pid} is gone while it is measured`, '');
+    throw new ProcessFailed(`process ${pid} exited during the measurement`, '');
   }
 }
 
@@ -126,7 +138,7 @@ const STIME = 12;
 const CUTIME = 13;
 const CSTIME = 14;
 
-/** User and system time of the processes since they were started. */
+/** Returns the total user and system CPU time of the processes since they started. */
 export function cpuMicrosOf(pids: readonly number[]): number {
   let ticks = 0;
   for (const pid of pids) {
@@ -136,19 +148,19 @@ export function cpuMicrosOf(pids: readonly number[]): number {
   return ticks * MICROS_PER_TICK;
 }
 
-/** User and system time of all our children that have ended. */
+/** Returns the total user and system CPU time of all child processes that have exited. */
 export function cpuMicrosOfEnded(): number {
   const fields = statFields('self');
   return (Number(fields[CUTIME]) + Number(fields[CSTIME])) * MICROS_PER_TICK;
 }
 
-/** Resident memory of a process. */
+/** Returns the resident set size of a process. */
 export function rssBytesOf(pid: number): number {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8');
   return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1] ?? Number.NaN) * 1024;
 }
 
-/** Watches the CPU time of processes, so that it can be told for any interval afterwards. */
+/** Samples the CPU time of processes, so that the usage in any interval can be computed later. */
 export class CpuMeter {
   readonly #read: () => number;
   readonly #samples: { readonly atMs: number; readonly micros: number }[] = [];
@@ -170,7 +182,11 @@ export class CpuMeter {
     this.#sample();
   }
 
-  /** Between two times of Date.now(), linear between samples. @throws when a process ended meanwhile */
+  /**
+   * Returns the CPU time used between two `Date.now()` timestamps, interpolating linearly between samples.
+   *
+   * @throws if a process exited while it was being sampled.
+   */
   between(startMs: number, endMs: number): number {
     if (this.#failure !== undefined) throw this.#failure;
     return this.#at(endMs) - this.#at(startMs);
@@ -196,7 +212,10 @@ export class CpuMeter {
   }
 }
 
-/** Waits until the processes do next to nothing: what one measurement left to do must not burden the next. */
+/**
+ * Waits until the processes are nearly idle, so that background work from one measurement does not distort the next.
+ * Returns without an error if the timeout expires.
+ */
 export async function untilQuiet(
   pids: readonly number[],
   { windowMs = 500, share = Math.max(0.1, IDLE_SHARE * pids.length), patienceMs = 15_000 } = {},

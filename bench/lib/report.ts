@@ -1,14 +1,14 @@
-// What a bench tells: a table for people, JSON for programs.
+// Benchmark output: text tables and JSON reports.
 import { writeFileSync } from 'node:fs';
 import type { Machine } from './machine.js';
 
 export interface Report<R> {
-  /** Name of a system to its version. */
+  /** The version of each system, by name. */
   readonly versions: Readonly<Record<string, string>>;
   readonly machine: Machine;
-  /** ISO 8601, when it began. */
+  /** The start time of the run, in ISO 8601. */
   readonly date: string;
-  /** As it can be typed again. */
+  /** The command line that reproduces the run. */
   readonly command: string;
   readonly rows: readonly R[];
 }
@@ -17,7 +17,10 @@ export function writeJson(file: string | undefined, report: object): void {
   if (file !== undefined) writeFileSync(file, `${JSON.stringify(report, null, 2)}\n`);
 }
 
-/** Columns of numbers are aligned to the right, others to the left. An empty row is an empty line. */
+/**
+ * Formats a text table. Numeric columns are right-aligned and the others left-aligned. An empty row becomes an empty
+ * line.
+ */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
   const widths = header.map((title, i) => Math.max(title.length, ...rows.map((row) => row[i]?.length ?? 0)));
   const numeric = header.map((_, i) => rows.every((row) => /^([-\d].*)?$/.test(row[i] ?? '')));
@@ -31,14 +34,17 @@ export function table(header: readonly string[], rows: readonly (readonly string
 
 const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 
-/** Three digits that count, and thousands apart. `-` for what there is not. */
+/**
+ * Formats a number with about three significant digits and thousands separators. Returns `-` for a missing or
+ * non-finite value.
+ */
 export function figure(value: number | undefined): string {
   if (value === undefined || !Number.isFinite(value)) return '-';
   if (Math.abs(value) >= 100 || value === 0) return whole.format(value);
   return value.toFixed(Math.abs(value) >= 10 ? 1 : Math.abs(value) >= 1 ? 2 : 3);
 }
 
-/** Ours over theirs. */
+/** Returns `ours / theirs` rounded to three decimals, or undefined if a value is missing or `theirs` is zero. */
 export function ratio(ours: number | undefined, theirs: number | undefined): number | undefined {
   if (ours === undefined || theirs === undefined || theirs === 0) return undefined;
   return Math.round((ours / theirs) * 1_000) / 1_000;

@@ -1,24 +1,24 @@
-// The systems of a row, measured in turns, so that a machine that slows down or speeds up does it to all of them.
+// Measures several systems in interleaved rounds, so that changes in the machine's speed affect all of them equally.
 
-/** Numbers by name; undefined: this system has no such figure. */
+/** Numeric results by name. A value is undefined if the system does not report that metric. */
 export type Figures<F> = { readonly [N in keyof F]: number | undefined };
 
 export interface System<F> {
   readonly name: string;
-  /** One measurement, warm-up included. */
+  /** Takes one measurement, including its warm-up. */
   measure(): Promise<F>;
 }
 
-/** @throws RangeError for an empty list */
+/** @throws RangeError if `values` is empty. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   const upper = sorted[sorted.length >> 1];
   const lower = sorted[(sorted.length - 1) >> 1];
-  if (upper === undefined || lower === undefined) throw new RangeError('the median of nothing');
+  if (upper === undefined || lower === undefined) throw new RangeError('cannot compute the median of an empty list');
   return (lower + upper) / 2;
 }
 
-/** The median of each figure by itself. */
+/** Computes the median of each metric independently. */
 export function medianOfEach<F extends Figures<F>>(measured: readonly F[]): F {
   const names = Object.keys(measured[0] ?? {}) as (keyof F)[];
   const entries = names.map((name) => {
@@ -34,10 +34,10 @@ export interface Measured<F> {
 }
 
 /**
- * Measures every system once in each round; every round begins with another one.
+ * Measures every system once per round, and rotates the order from round to round.
  *
- * @param onMeasured - called after each measurement, for who watches
- * @returns by the name of the system
+ * @param onMeasured - Called after each measurement, to report progress.
+ * @returns The results by system name.
  */
 export async function measureInTurns<F extends Figures<F>>(
   systems: readonly System<F>[],

@@ -1,4 +1,5 @@
-// What a bench has open: a folder on a real disk and child processes. All of it is gone when the bench is.
+// The resources of a benchmark run: a temporary directory on a real disk, and child processes. Both are cleaned up when
+// the run ends.
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { cacheFolder } from './competitors.js';
@@ -11,27 +12,30 @@ const SIGNALS = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const;
 export interface Ran {
   readonly stdout: string;
   readonly stderr: string;
-  /** User and system time of the process. Right as long as no other child ends meanwhile. */
+  /** User and system CPU time of the process. Accurate only if no other child exits while it runs. */
   readonly cpuMicros: number;
   readonly startedMs: number;
   readonly endedMs: number;
 }
 
 export class Workplace {
-  /** Empty, for data that the bench throws away. */
+  /** The temporary directory, initially empty. */
   readonly folder: string;
   readonly #children = new Set<Child>();
   readonly #onExit = (): void => this.#leave();
   readonly #onSignal = (signal: keyof typeof SIGNALS): void => process.exit(SIGNALS[signal]);
 
-  /** @param given - where to put the folder; default: in the user's cache folder, as /tmp may be no disk */
+  /**
+   * @param parentDir - Where to create the temporary directory. The default is in the user's cache directory, because
+   *   /tmp may be a tmpfs.
+   */
   constructor(name: string, given?: string) {
     const parent = given ?? join(cacheFolder(), 'data');
     mkdirSync(parent, { recursive: true });
     const fileSystem = fileSystemOf(parent);
     if (fileSystem === 'tmpfs' || fileSystem === 'ramfs') {
       throw new UsageError(
-        `${parent} is in memory (${fileSystem}), so that nothing would be synced; say another --dir`,
+        `${parent} is on an in-memory file system (${fileSystem}), where fsync does nothing; use --dir to choose a directory on a disk`,
       );
     }
     if (given === undefined) removeOrphans(parent);
@@ -40,7 +44,7 @@ export class Workplace {
     for (const signal of Object.keys(SIGNALS) as (keyof typeof SIGNALS)[]) process.once(signal, this.#onSignal);
   }
 
-  /** Starts a process that goes on until it is stopped, or the bench ends. */
+  /** Starts a process that runs until it is stopped or the benchmark ends. */
   start(command: string, args: readonly string[], options?: ProcessOptions): Child {
     const child = new Child(command, args, options);
     this.#children.add(child);
@@ -48,7 +52,11 @@ export class Workplace {
     return child;
   }
 
-  /** Runs a process to its end. @throws ProcessFailed for an exit code other than 0 */
+  /**
+   * Runs a process to completion.
+   *
+   * @throws ProcessError if its exit code is not 0.
+   */
   async run(command: string, args: readonly string[], options?: ProcessOptions): Promise<Ran> {
     const before = cpuMicrosOfEnded();
     const startedMs = Date.now();
@@ -72,7 +80,7 @@ export class Workplace {
   }
 }
 
-/** What a bench has left behind that was killed: folders that name a process that is no more. */
+/** Removes the directories of killed runs. Each directory name contains the pid of the process that created it. */
 function removeOrphans(parent: string): void {
   for (const name of readdirSync(parent)) {
     const pid = /^[a-z]+-(\d+)-\w+$/.exec(name)?.[1];

@@ -1,4 +1,4 @@
-// The writes that micro benches are fed with: puts of 256 bytes, as a client encodes them.
+// Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them.
 import {
   COMMAND,
   CommandScratch,
@@ -12,12 +12,15 @@ import { FRAME, FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 export const VALUE = new Uint8Array(256).fill(0xa5);
 const KEYS = 100_000;
 
-/** Keys of 8 bytes, each from another place, the same in every run. `from`: how many were taken before. */
+/**
+ * Returns `count` keys of 8 bytes from a fixed sequence that is scattered over the key space, starting at position
+ * `offset`.
+ */
 export function someKeys(count: number, from = 0): string[] {
   return Array.from({ length: count }, (_, i) => String(((from + i) * 7_919) % KEYS).padStart(8, '0'));
 }
 
-/** A write frame, from calls to bytes. `scratch` is kept from one to the next, as a client keeps it. */
+/** Encodes puts into a write frame. `scratch` is reused between calls, as in the client. */
 export function encodePuts(scratch: CommandScratch, keys: readonly string[], value: Uint8Array): Buffer {
   scratch.clear();
   for (const key of keys) scratch.add(COMMAND.put, 0, 0, key, value);
@@ -39,14 +42,14 @@ function finishFrame(scratch: CommandScratch): Buffer {
   return frame;
 }
 
-/** The CommandBatch in a write frame. */
+/** Returns the CommandBatch inside a write frame. */
 export function batchOf(frame: Buffer): Uint8Array {
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 
 const COMMANDS_MAX = 4_096;
 
-/** CommandBatches of `count` puts together, none larger than a legal one. `from`: as in `someKeys`. */
+/** Encodes `count` puts as CommandBatches that respect the batch size limit. `offset` is passed to `sampleKeys`. */
 export function putBatches(count: number, from = 0): Uint8Array[] {
   const scratch = new CommandScratch();
   const batches: Uint8Array[] = [];

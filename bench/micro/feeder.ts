@@ -1,4 +1,4 @@
-// A storage, and as much of a host as it takes to feed it: records in order, one after the other.
+// Drives the storage engine for one group without Raft: builds records, and appends and applies them in order.
 
 import {
   openStorage,
@@ -19,18 +19,19 @@ const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
 export class Feeder {
   readonly storage: Storage;
-  /** Of the last record. */
+  /** The index of the last record that was built. */
   index = 0;
   #revision = 1;
   #wake: () => void = () => undefined;
   readonly #results = new Uint8Array(RESULTS_BYTES);
-  readonly #alive = setInterval(() => undefined, KEEP_ALIVE_MS); // onProgress does not keep a process alive
+  // The onProgress callback does not keep the event loop alive.
+  readonly #alive = setInterval(() => undefined, KEEP_ALIVE_MS);
 
   private constructor(storage: Storage) {
     this.storage = storage;
   }
 
-  /** A new data folder, with the sizes that a replica has by default. */
+  /** Opens a new data directory with a node's default storage settings. */
   static async open(dir: string): Promise<Feeder> {
     let feeder: Feeder | undefined;
     const onProgress = (): void => feeder?.progress();
@@ -38,12 +39,12 @@ export class Feeder {
     return feeder;
   }
 
-  /** What onProgress calls. */
+  /** Wakes the pending wait. Called from the storage engine's `onProgress` callback. */
   progress(): void {
     this.#wake();
   }
 
-  /** The next record, sealed. */
+  /** Builds the next record from `batches`, including its header and checksum. */
   record(batches: readonly Uint8Array[]): Uint8Array {
     const { log } = this.storage;
     const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
@@ -55,7 +56,7 @@ export class Feeder {
       view.setUint32(at, batch.length, true);
       slab.set(batch, at + PART_HEADER_BYTES);
       const commands = log.verifyBatch(batch, 0, batch.length);
-      if (commands <= 0) throw new BenchError(`the batch is refused: ${commands}`);
+      if (commands <= 0) throw new BenchError(`the command batch failed verification with code ${commands}`);
       count += commands;
       at += PART_HEADER_BYTES + padded(batch.length);
     }
@@ -65,7 +66,7 @@ export class Feeder {
     return slab;
   }
 
-  /** @returns the ticket */
+  /** Submits a record to the WAL, and returns its WAL sequence number. */
   submit(batches: readonly Uint8Array[]): number {
     const record = this.record(batches);
     return this.storage.log.submit(record, 0, record.length, NO_STATES, 0);
@@ -75,16 +76,16 @@ export class Feeder {
     return this.#until(() => this.storage.poll().durable >= ticket);
   }
 
-  /** Resolves when everything up to `index` is really applied. */
+  /** Resolves when all entries up to `index` are applied to RocksDB. */
   async apply(index: number): Promise<void> {
     const { machine } = this.storage;
     if (!machine.apply(GROUP, index, true, true)) await this.#until(() => machine.applied(GROUP) >= index);
   }
 
-  /** The results that wait, in bytes of the feeder's own, valid until the next call. */
+  /** Returns the pending command results. The buffer is reused, so it is valid only until the next call. */
   takeResults(): Uint8Array {
     const bytes = this.storage.machine.results(this.#results, 0);
-    if (bytes < 0) throw new BenchError(`results of ${-bytes} bytes`);
+    if (bytes < 0) throw new BenchError(`the results (${-bytes} bytes) do not fit into the result buffer`);
     return this.#results.subarray(0, bytes);
   }
 
@@ -94,7 +95,7 @@ export class Feeder {
     await this.apply(this.index);
   }
 
-  /** The log need not be longer than what the store has not flushed. */
+  /** Compacts the log up to the index that the store has flushed. */
   cut(): void {
     this.storage.log.truncate(GROUP, this.storage.machine.flushed(GROUP));
   }

@@ -1,4 +1,4 @@
-// Reading frames: what a replica does with those of peers and clients, and a client with answers.
+// Microbenchmarks of frame decoding: peer messages and client requests on a node, and responses on a client.
 
 import { CommandScratch, decodeBatchHead, stampRequest } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
@@ -28,7 +28,7 @@ export const frames: Subject = {
 
 const ENVELOPE = { from: 1, to: 2, term: 3 } as const;
 
-/** From bytes as they arrive to messages; the records behind an append are inspected in Rust. */
+/** Decodes received bytes into Raft messages. This excludes the records of an append, which Rust code inspects. */
 function peerWorks(): Work[] {
   const leader = { ...ENVELOPE, session: 4, commit: 1_000, truncatable: 900, round: 50 };
   const append: Message = { type: 'append', ...leader, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
@@ -57,7 +57,7 @@ function peerWork(name: string, outgoing: OutgoingMessage): Work {
   let messages = 0;
   let number = 0;
   const call = (): number => {
-    numberPeerFrame(bytes, number++); // the work of the sender, and a small part of what is measured
+    numberPeerFrame(bytes, number++); // The sender's work, but only a small part of the measured time.
     reader.push(bytes, (_, headBytes, tail) => {
       messages += decodeRaftFrame(headBytes, tail.length).length;
     });
@@ -75,12 +75,12 @@ function requestWorks(): Work[] {
   const callWrite = (): number => readFrameHeader(write).request + decodeBatchHead(frameBody(write)).headers;
   const callRead = (): number => readFrameHeader(read).request + decodeReadHead(frameBody(read)).keys;
   return [
-    { name: `replica: write of ${COUNT}`, unit: 'frame', perCall: 1, call: callWrite },
-    { name: `replica: read of ${COUNT}`, unit: 'frame', perCall: 1, call: callRead },
+    { name: `node: write request of ${COUNT} puts`, unit: 'frame', perCall: 1, call: callWrite },
+    { name: `node: read request of ${COUNT} keys`, unit: 'frame', perCall: 1, call: callRead },
   ];
 }
 
-/** Answers as the state machine makes them. */
+/** Decodes real responses, which the state machine produces during setup. */
 async function answerWorks(feeder: Feeder): Promise<Work[]> {
   await feeder.write(putBatches(COUNT));
   const ofPuts = onlyBatch(feeder.takeResults());
@@ -88,13 +88,13 @@ async function answerWorks(feeder: Feeder): Promise<Work[]> {
   const ofIncrements = onlyBatch(feeder.takeResults());
   const ofReads = readAll(feeder);
   return [
-    { name: `client: answer to ${COUNT} puts`, unit: 'frame', perCall: 1, call: () => readResults(ofPuts) },
-    { name: `client: answer to ${COUNT} increments`, unit: 'frame', perCall: 1, call: () => readResults(ofIncrements) },
-    { name: `client: answer to ${COUNT} gets`, unit: 'frame', perCall: 1, call: () => readValues(ofReads) },
+    { name: `client: response to ${COUNT} puts`, unit: 'frame', perCall: 1, call: () => readResults(ofPuts) },
+    { name: `client: response to ${COUNT} increments`, unit: 'frame', perCall: 1, call: () => readResults(ofIncrements) },
+    { name: `client: response to ${COUNT} gets`, unit: 'frame', perCall: 1, call: () => readValues(ofReads) },
   ];
 }
 
-/** The ResultBatch of a record that held one batch, copied. */
+/** Returns a copy of the ResultBatch for a record that contained a single batch. */
 function onlyBatch(results: Uint8Array): Uint8Array {
   const length = new DataView(results.buffer, results.byteOffset).getUint32(RESULT_RECORD_HEADER_BYTES, true);
   const at = RESULT_RECORD_HEADER_BYTES + PART_HEADER_BYTES;
@@ -110,7 +110,7 @@ function readAll(feeder: Feeder): Uint8Array {
   slab.set(body, PART_HEADER_BYTES);
   const out = new Uint8Array(ANSWER_BYTES);
   const bytes = feeder.storage.machine.read(GROUP, slab, 0, slab.length, out, 0);
-  if (bytes <= 0) throw new BenchError(`the read was not answered from memory: ${bytes}`);
+  if (bytes <= 0) throw new BenchError(`the cached read missed (returned ${bytes})`);
   return out.slice(PART_HEADER_BYTES, PART_HEADER_BYTES + new DataView(out.buffer).getUint32(0, true));
 }
 

@@ -1,4 +1,4 @@
-// The read of a store in this process: one replica, one hot key, one caller who waits.
+// Microbenchmarks of reads from an embedded standalone store, with one hot key and one caller.
 import { Store } from '../../ts/embed/store.js';
 import { VALUE } from './batches.js';
 import type { Subject } from './work.js';
@@ -20,7 +20,7 @@ export const get: Subject = {
           perCall: 1,
           awaited: () => store.get(KEY, { consistency: 'stale' }),
         },
-        { name: 'store.peek()', unit: 'peek', perCall: 1, call: () => store.peek(KEY) },
+        { name: 'store.getCached()', unit: 'get', perCall: 1, call: () => store.peek(KEY) },
       ],
       close: () => store.close(),
     };

@@ -1,4 +1,5 @@
-// The log's writer beside a bare loop of write and sync: both in Rust, in one process, in turns (native/core/examples).
+// Compares the WAL writer with a bare write-and-sync loop. The Rust program `log_append` in native/core/examples
+// measures both, interleaved in one process.
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -20,7 +21,7 @@ export interface AppendFigures {
   readonly p99Micros: number;
 }
 
-/** What the example calls its systems: see there. */
+/** The system names that `log_append` prints; its source describes them. */
 export type AppendSystem = 'bare' | 'bare-fdatasync' | 'log' | 'log-lone';
 
 export interface LogRow {
@@ -28,15 +29,20 @@ export interface LogRow {
   readonly mode: LogMode;
   readonly recordBytes: number;
   readonly bare: AppendFigures;
-  /** Direct only: O_DIRECT with a sync of its own, instead of O_DSYNC. */
+  /** Only in direct mode: O_DIRECT with a separate fdatasync instead of O_DSYNC. */
   readonly bareFdatasync?: AppendFigures;
   readonly log: AppendFigures;
+  /** The WAL when each record is submitted only after the previous one is durable. `log` is pipelined. */
   readonly logLone: AppendFigures;
-  /** log over bare. */
+  /** The throughput of `log` divided by that of `bare`. */
   readonly ratio: number | undefined;
 }
 
-/** Its lines, by system. @throws BenchError for a line that is not one */
+/**
+ * Parses the output of `log_append`, and groups the measurements by system.
+ *
+ * @throws BenchError if a line is not a valid measurement.
+ */
 export function parseAppends(output: string): Map<string, AppendFigures[]> {
   const bySystem = new Map<string, AppendFigures[]>();
   for (const line of output.split('\n').filter((each) => each !== '')) {
@@ -58,7 +64,7 @@ function parseLine(line: string): AppendLine {
     const parsed = JSON.parse(line) as AppendLine;
     if (parsed.operations > 0 && parsed.seconds > 0) return parsed;
   } catch {
-    // told below
+    // Reported by the error below.
   }
   throw new BenchError(`${EXAMPLE} printed ${JSON.stringify(line)}`);
 }

@@ -1,7 +1,7 @@
-// npm run bench:micro: what the parts cost, each by itself.
+// npm run bench:micro: measures individual components of the read and write paths.
 //
-// Two clocks: benchmark.js for the rate, and our own samples for the distribution that a mean hides. Every figure is the
-// median of the rounds; the works of a subject take turns. The log is compared with a bare loop, see log-append.ts.
+// benchmark.js measures the rate, and our own sampling measures the latency distribution. The cases of a suite are
+// interleaved, and each result is the median over the rounds. log-append.ts compares the WAL with a bare write loop.
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { type BenchContext, benchCommand, type CommonOptions, chosenOf, runBench, startedAs } from '../lib/command.js';
@@ -54,7 +54,7 @@ async function measureSubject(subject: Subject, plan: Plan, { place }: BenchCont
 }
 
 async function measureLog(plan: Plan, { place, note }: BenchContext): Promise<LogRow[]> {
-  note('log: compiling its bench');
+  note('log: compiling the Rust benchmark');
   const program = await buildLogAppend();
   const rows: LogRow[] = [];
   for (const mode of LOG_MODES) {
@@ -67,7 +67,7 @@ async function measureLog(plan: Plan, { place, note }: BenchContext): Promise<Lo
 }
 
 function renderWorks(rows: readonly WorkRow[]): string {
-  const header = ['subject', 'work', 'unit', 'benchmark.js/s', '± %', 'mean µs', 'p50 µs', 'p99 µs'];
+  const header = ['suite', 'case', 'unit', 'benchmark.js/s', '± %', 'mean µs', 'p50 µs', 'p99 µs'];
   const micros = (nanos: number): string => (nanos / 1_000).toFixed(nanos < 10_000 ? 3 : 1);
   const lines = rows.map((row) => [
     ...[row.subject, row.work, row.unit, figure(row.perSecond)],
@@ -88,7 +88,7 @@ function renderLog(rows: readonly LogRow[]): string {
     'p99',
     'log p50 µs',
     'p99',
-    'lone p50 µs',
+    'sequential log p50 µs',
     'p99',
   ];
   const lines = rows.map(({ mode, recordBytes, bare, log, logLone, ratio }) => [
@@ -99,9 +99,9 @@ function renderLog(rows: readonly LogRow[]): string {
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const command = benchCommand('micro', 'what the parts cost, each by itself', NAMES, { rounds: 3, seconds: 1 }).option(
+  const command = benchCommand('micro', 'measure individual components of the read and write paths', NAMES, { rounds: 3, seconds: 1 }).option(
     '--quick',
-    'one short round: shows that everything works, and nothing else',
+    'run one short round as a smoke test; the numbers are not meaningful',
   );
   return runBench<MicroOptions>(command, argv, async (options, context) => {
     const chosen = chosenOf(NAMES, options.only);

@@ -1,9 +1,9 @@
-// One measurement of one work: benchmark.js for the rate, our own samples for the distribution.
+// Measures one case: the rate with benchmark.js, and the latency distribution with our own sampling.
 import Benchmark from 'benchmark';
 import { distributionOf, sampleAwaited, sampleCalls } from './samples.js';
 import type { Work, WorkFigures } from './work.js';
 
-/** @param seconds - shared between benchmark.js and our own clock */
+/** @param seconds - The total duration, split evenly between benchmark.js and sampling. */
 export async function measureWork(work: Work, seconds: number): Promise<WorkFigures> {
   const half = seconds / 2;
   if ('sample' in work) return figuresOf(work, await work.sample(seconds), undefined);

@@ -1,4 +1,4 @@
-// The planner of placement for a large cluster: 1,000 nodes, 100,000 shards, three replicas of each.
+// Microbenchmarks of the placement planner on a large cluster: 1,000 nodes and 100,000 shards with three replicas each.
 import { planPlacement } from '../../ts/cluster/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
 import { pureSubject, type Work } from './work.js';
@@ -13,7 +13,7 @@ function nodesIn(zones: number): PlanNode[] {
   });
 }
 
-/** Anywhere, and the same in every run. */
+/** Places the replicas on random nodes, with a fixed seed. */
 function scatteredShards(): PlanShard[] {
   let state = 1;
   const anyNode = (): number => {
@@ -41,9 +41,9 @@ export const placement = pureSubject('placement', () => {
   }));
   const oneGone = nodes.map((node) => ({ ...node, stays: node.id !== 1 }));
   return [
-    work('100,000 shards on 1,000 nodes: scattered', nodes, scattered),
-    work('… scattered, and there are three zones', nodesIn(3), scattered),
-    work('… even, and one node has gone', oneGone, even),
-    work('… even: nothing to do', nodes, even),
+    work('100,000 shards on 1,000 nodes: random placement', nodes, scattered),
+    work('… random placement, three zones', nodesIn(3), scattered),
+    work('… balanced, one node removed', oneGone, even),
+    work('… balanced, no moves needed', nodes, even),
   ];
 });

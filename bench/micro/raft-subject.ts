@@ -1,10 +1,10 @@
-// The Raft core alone: no disk, no network, no bytes. Every write is durable as soon as it is asked for.
+// Microbenchmarks of the Raft core alone, without disk, network or encoding. Every write is durable immediately.
 
 import { type Append, type AppendReply, type Message, RaftNode, type Ready } from '../../ts/raft/index.js';
 import { BenchError } from '../lib/errors.js';
 import { pureSubject } from './work.js';
 
-const ENTRY_BYTES = 344; // of one put of 256 bytes
+const ENTRY_BYTES = 344; // The size of an entry with one put of 256 bytes.
 const VOTERS = [1, 2, 3] as const;
 const COMPACT_EVERY = 4_096;
 
@@ -35,7 +35,12 @@ function newNode(id: number): RaftNode {
   });
 }
 
-/** Works off what the core asks for. @param onReads - hears how many reads may be answered. @returns the messages that leave */
+/**
+ * Processes every pending `Ready`.
+ *
+ * @param onReads - Called with the number of confirmed ReadIndex requests.
+ * @returns The outgoing messages.
+ */
 function workOff(node: RaftNode, onReads: (count: number) => void = () => undefined): Message[] {
   const sent: Message[] = [];
   while (node.hasReady()) {
@@ -64,7 +69,7 @@ function acknowledge(m: Append): AppendReply {
   };
 }
 
-/** Steps acknowledgements until the leader has nothing more to say. */
+/** Acknowledges the leader's appends until it sends no more messages. */
 function acknowledgeAll(node: RaftNode): void {
   for (let sent = workOff(node); sent.length > 0; sent = workOff(node)) {
     for (const m of sent) if (m.type === 'append') node.step(acknowledge(m));
@@ -78,11 +83,14 @@ function newLeader(): RaftNode {
     if (m.type === 'vote') node.step({ type: 'voteReply', from: m.to, to: 1, term: m.term, granted: true });
   }
   acknowledgeAll(node);
-  if (node.role !== 'leader') throw new BenchError('the core was not elected');
+  if (node.role !== 'leader') throw new BenchError('the Raft node did not become the leader');
   return node;
 }
 
-/** One entry: proposed, durable here, sent to two, acknowledged by both, committed and applied. */
+/**
+ * Returns a step in which the leader proposes one entry, persists it, replicates it to two followers, commits it and
+ * applies it.
+ */
 function leaderStep(node: RaftNode): () => number {
   return () => {
     node.propose(ENTRY_BYTES);
@@ -92,7 +100,10 @@ function leaderStep(node: RaftNode): () => number {
   };
 }
 
-/** One entry: appended, durable here, acknowledged; with the news that the one before is committed. */
+/**
+ * Returns a step in which the follower appends, persists and acknowledges one entry. The same append commits the
+ * previous entry.
+ */
 function followerStep(node: RaftNode): () => number {
   let index = 0;
   return () => {
@@ -108,12 +119,12 @@ function followerStep(node: RaftNode): () => number {
   };
 }
 
-/** One round for a linearizable read: asked, confirmed by a heartbeat's answers. */
+/** Returns a step that runs one ReadIndex round, from the request to the heartbeat replies that confirm it. */
 function readStep(node: RaftNode): () => number {
   let context = 0;
   let answered = 0;
   return () => {
-    if (context !== answered) throw new BenchError('a round of reads was not confirmed');
+    if (context !== answered) throw new BenchError('the previous ReadIndex round was not confirmed');
     context += 1;
     node.readIndex(context);
     const asked = workOff(node);
@@ -130,7 +141,7 @@ function readStep(node: RaftNode): () => number {
 }
 
 export const raft = pureSubject('raft', () => [
-  { name: 'leader: an entry to two and committed', unit: 'entry', perCall: 1, call: leaderStep(newLeader()) },
-  { name: 'follower: an entry acknowledged', unit: 'entry', perCall: 1, call: followerStep(newNode(2)) },
-  { name: 'leader: a round of reads confirmed', unit: 'round', perCall: 1, call: readStep(newLeader()) },
+  { name: 'leader: replicate and commit an entry', unit: 'entry', perCall: 1, call: leaderStep(newLeader()) },
+  { name: 'follower: append and acknowledge an entry', unit: 'entry', perCall: 1, call: followerStep(newNode(2)) },
+  { name: 'leader: confirm a ReadIndex round', unit: 'round', perCall: 1, call: readStep(newLeader()) },
 ]);

@@ -1,6 +1,9 @@
-// Our own clock beside benchmark.js, which tells a mean and hides the tail.
+// Latency sampling. It complements benchmark.js, which reports only the mean and so hides the tail.
 
-/** Calls are timed in runs of about so long: the clock costs some 50 ns, and a longer run would hide what is rare. */
+/**
+ * Calls are timed in runs of about this duration. Reading the clock costs about 50 ns, but longer runs would hide rare
+ * slow calls.
+ */
 const RUN_NANOS = 10_000;
 const CALIBRATION_NANOS = 5_000_000;
 const SAMPLES_MAX = 1_000_000;
@@ -13,10 +16,14 @@ export interface Distribution {
   readonly p99: number;
 }
 
-/** The value that `share` of all values do not exceed (nearest rank). @throws RangeError for an empty list */
+/**
+ * Returns the nearest-rank percentile, for a `quantile` from 0 to 1.
+ *
+ * @throws RangeError if `sorted` is empty.
+ */
 export function percentile(sorted: ArrayLike<number>, share: number): number {
   const found = sorted[Math.max(0, Math.ceil(share * sorted.length) - 1)];
-  if (found === undefined) throw new RangeError('a percentile of nothing');
+  if (found === undefined) throw new RangeError('cannot compute a percentile of an empty list');
   return found;
 }
 
@@ -26,7 +33,7 @@ export function distributionOf(values: readonly number[]): Distribution {
   return { mean, p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99) };
 }
 
-/** @returns nanoseconds of a call, one value for each run of calls */
+/** Calls `call` repeatedly for `seconds`, and returns the mean nanoseconds per call of each run. */
 export function sampleCalls(call: () => unknown, seconds: number): number[] {
   const run = runLength(call);
   const values: number[] = [];
@@ -40,7 +47,7 @@ export function sampleCalls(call: () => unknown, seconds: number): number[] {
   return values;
 }
 
-/** Calls in a run. */
+/** Returns the number of calls that take about `RUN_NANOS`. */
 function runLength(call: () => unknown): number {
   const started = nanos();
   let calls = 0;
@@ -51,7 +58,7 @@ function runLength(call: () => unknown): number {
   return Math.max(1, Math.round((RUN_NANOS * calls) / (nanos() - started)));
 }
 
-/** The same for calls that are awaited, each for itself. */
+/** Awaits `call` repeatedly for `seconds`, and returns the nanoseconds of each call. */
 export async function sampleAwaited(call: () => Promise<unknown>, seconds: number): Promise<number[]> {
   const values: number[] = [];
   const end = nanos() + seconds * 1e9;

@@ -1,4 +1,5 @@
-// The border to the native engine, and what lies right behind it: verification, records, apply.
+// Microbenchmarks of the storage path: command encoding, calls across the native boundary, batch verification, record
+// checks and apply.
 
 import { CommandScratch } from '../../ts/proto/command-batch.js';
 import { INSPECTED_NUMBERS, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
@@ -8,7 +9,10 @@ import { pureSubject, type Subject, type Work } from './work.js';
 
 const BATCH_SIZES = [1, 16, 128, 1_024] as const;
 const APPLY_SIZES = [1, 16, 128, 1_024, 8_192] as const;
-/** Puts that are made ready for a round of applies: some 18 MB, well within what the log keeps in memory. */
+/**
+ * The number of puts that are written before each round of applies. They take about 18 MB, which fits easily in the
+ * log's in-memory cache.
+ */
 const AHEAD_PUTS = 65_536;
 const AHEAD_RECORDS = 256;
 
@@ -17,7 +21,7 @@ export const encoding = pureSubject('encode', () =>
     const scratch = new CommandScratch();
     const keys = someKeys(count);
     return {
-      name: `write frame of ${count}`,
+      name: `write frame of ${count} puts`,
       unit: 'command',
       perCall: count,
       call: () => encodePuts(scratch, keys, VALUE),
@@ -31,7 +35,7 @@ export const border: Subject = {
     const feeder = await fedOnce(folder);
     const { storage } = feeder;
     const works: Work[] = [
-      { name: 'applied(): the least call', unit: 'call', perCall: 1, call: () => storage.machine.applied(GROUP) },
+      { name: 'applied(), the cheapest call', unit: 'call', perCall: 1, call: () => storage.machine.applied(GROUP) },
       { name: 'poll(), idle', unit: 'call', perCall: 1, call: () => storage.poll() },
     ];
     return { works, close: () => feeder.close() };
@@ -47,13 +51,15 @@ export const verification: Subject = {
     const works = BATCH_SIZES.map((count): Work => {
       const batch = batchOf(encodePuts(scratch, someKeys(count), VALUE));
       const call = (): number => log.verifyBatch(batch, 0, batch.length);
-      return { name: `batch of ${count}`, unit: 'command', perCall: count, call };
+      return { name: `batch of ${count} puts`, unit: 'command', perCall: count, call };
     });
     return { works: [...works, ...recordWorks(feeder)], close: () => feeder.close() };
   },
 };
 
-/** What a leader does to a record before it is written, and a follower when it comes in. */
+/**
+ * Sealing fills in a record's header and checksum on the leader. Inspecting validates a received record on a follower.
+ */
 function recordWorks(feeder: Feeder): Work[] {
   const { log } = feeder.storage;
   const record = feeder.record(putBatches(128));
@@ -84,7 +90,10 @@ export const apply: Subject = {
   },
 };
 
-/** From the call of `apply` until it is known to be done; the records are on disk before. */
+/**
+ * Times each `apply` from the call to its completion. The records are made durable beforehand, outside the timed
+ * section.
+ */
 async function sampleApply(feeder: Feeder, count: number, seconds: number): Promise<number[]> {
   const ahead = Math.min(AHEAD_RECORDS, Math.ceil(AHEAD_PUTS / count));
   const values: number[] = [];
@@ -106,7 +115,7 @@ async function sampleApply(feeder: Feeder, count: number, seconds: number): Prom
   return values;
 }
 
-/** With a group in it. */
+/** Opens the storage engine and writes one put, so that the group exists. */
 async function fedOnce(folder: string): Promise<Feeder> {
   const feeder = await Feeder.open(folder);
   await feeder.write(putBatches(1));

@@ -1,39 +1,42 @@
-// What a micro bench measures, and the figures that it gets.
+// The types that describe microbenchmarks and their results.
 
-/** Something small, done again and again. */
+/** A small operation that is measured by repeating it. */
 export type Work = {
   readonly name: string;
-  /** What figures are told for: 'call', 'command', 'entry', … */
+  /** The unit in which results are reported, such as 'call', 'command' or 'entry'. */
   readonly unit: string;
-  /** So many units are done by one call. */
+  /** The number of units that one call processes. */
   readonly perCall: number;
 } & (
   | { readonly call: () => unknown }
   | { readonly awaited: () => Promise<unknown> }
-  /** Measures itself: what it needs has to be made ready while the clock stands still. @returns nanoseconds of each call */
+  /** For a case that times itself, because it needs untimed setup. Returns the nanoseconds of each call. */
   | { readonly sample: (seconds: number) => Promise<readonly number[]> }
 );
 
-/** Works that share what they need. */
+/** A group of cases that share their setup. */
 export interface Subject {
   readonly name: string;
-  /** @param folder - for data, on a real disk; it exists */
+  /** @param dir - An existing directory on a real disk, for the suite's data. */
   open(folder: string): Promise<{ readonly works: readonly Work[]; close(): Promise<void> }>;
 }
 
-/** Of one unit of a work. */
+/** The results of a case, per unit. */
 export interface WorkFigures {
-  /** As benchmark.js counts; undefined where a work cannot be repeated at will. */
+  /** The rate that benchmark.js measured. Undefined for a case that times itself. */
   readonly perSecond: number | undefined;
-  /** Its margin of error, in percent. */
+  /** The margin of error of `perSecond`, in percent. */
   readonly marginPercent: number | undefined;
-  /** By our own clock. p99 is what one unit cost in the slowest hundredth of short runs of calls. */
+  /**
+   * This and the percentiles come from our own sampling. For synchronous cases, each sample is the mean of a short run
+   * of calls.
+   */
   readonly meanNanos: number;
   readonly p50Nanos: number;
   readonly p99Nanos: number;
 }
 
-/** A subject without anything to open or close. */
+/** Creates a suite that has no resources to open or close. */
 export function pureSubject(name: string, works: () => readonly Work[]): Subject {
   return { name, open: async () => ({ works: works(), close: async () => undefined }) };
 }

@@ -1,7 +1,7 @@
-// npm run bench:redis: one replica of eraft, and three, beside a Redis that syncs before it answers.
+// npm run bench:redis: compares eraft, with one node and with three, to a Redis server that syncs every write.
 //
-// All processes run from beginning to end; the systems take turns, each loaded by its own tool over 50 connections.
-// Start at systems.ts (what is asked), then redis-system.ts (how Redis is set).
+// All servers stay up for the whole run, and the systems are interleaved. Each receives load from its own tool over 50
+// connections. Read systems.ts first (the workloads), then redis-system.ts (the Redis settings).
 import {
   type BenchContext,
   benchCommand,
@@ -29,10 +29,10 @@ interface RedisOptions extends CommonOptions {
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'eraft with one replica and with three beside Redis with appendfsync always';
+  const about = 'compare eraft (one node and three nodes) with Redis using appendfsync always';
   const command = benchCommand('redis', about, WORKS, { rounds: 3, seconds: 5 }).option(
     '--keys <number>',
-    'how many different keys, all written beforehand',
+    'number of distinct keys, all written before the measurement',
     wholeNumber(1),
     KEYS_DEFAULT,
   );
@@ -57,9 +57,9 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
   for (const row of rows) measured.push(await measureRow(row, systems, options, context));
   const { rounds, seconds, keys } = options;
   process.stdout.write(
-    `\neraft ${versions.eraft} (one replica; eraft-3: three) beside redis ${versions.redis} (one, appendfsync always, log not rewritten)\n` +
+    `\neraft ${versions.eraft} (one node; eraft-3: three nodes) vs redis ${versions.redis} (one server, appendfsync always, no AOF rewrite)\n` +
       `${renderMachine(report.machine)}\n${renderRows(measured)}` +
-      `\nmedians of ${rounds} rounds of ${seconds} s, ${keys} keys chosen at random, values of ${VALUE_BYTES} B; loaded with eraft bench; redis and -resp with redis-benchmark\n`,
+      `\nmedians of ${rounds} rounds of ${seconds} s; ${keys} keys chosen at random; values of ${VALUE_BYTES} B; load from redis-benchmark for redis and *-resp, otherwise from eraft bench\n`,
   );
   writeJson(options.json, { ...report, versions, rounds, seconds, rows: measured });
   return 0;

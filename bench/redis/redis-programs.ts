@@ -1,4 +1,4 @@
-// Redis itself: the packages of Debian, installed where they are missing and we may.
+// Finds the Redis binaries. If they are missing and the process runs as root, installs Debian's package.
 import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { findProgram } from '../lib/competitors.js';
@@ -12,14 +12,14 @@ export interface RedisPrograms {
   readonly version: string;
 }
 
-const HOW = 'as root: apt-get install redis-server redis-tools';
+const HOW = 'run as root: apt-get install redis-server redis-tools';
 
-/** @throws BenchError when it is not there and cannot be installed */
+/** @throws BenchError if Redis is missing and cannot be installed. */
 export async function findRedis(place: Workplace, note: (text: string) => void): Promise<RedisPrograms> {
   const found = present(place);
   if (found === undefined) await install(place, note);
   const programs = found ?? present(place);
-  if (programs === undefined) throw new BenchError(`redis-server is still missing after its installation; ${HOW}`);
+  if (programs === undefined) throw new BenchError(`redis-server is still missing after the installation; ${HOW}`);
   const { stdout } = await place.run(programs.server, ['--version']);
   return { ...programs, version: /\bv=(\S+)/.exec(stdout)?.[1] ?? 'unknown' };
 }
@@ -32,8 +32,8 @@ function present(place: Workplace): Omit<RedisPrograms, 'version'> | undefined {
 }
 
 /**
- * The server out of redis-tools alone: redis-check-rdb is the same program and becomes the server by its name. Debian's
- * redis-server adds a link and a service, and the service would start at once.
+ * Obtains a server from the redis-tools package: redis-check-rdb is the same binary, and acts as the server if it is
+ * invoked as redis-server. This avoids Debian's redis-server package, which would start a service.
  */
 function serverOfTools(place: Workplace): string | undefined {
   const same = findProgram('redis-check-rdb');
@@ -45,13 +45,13 @@ function serverOfTools(place: Workplace): string | undefined {
 
 async function install(place: Workplace, note: (text: string) => void): Promise<void> {
   const apt = findProgram('apt-get', ['/usr/bin']);
-  if (apt === undefined) throw new BenchError('redis-server is missing, and there is no apt-get to install it with');
+  if (apt === undefined) throw new BenchError('redis-server is missing, and apt-get is not available to install it');
   if (process.getuid?.() !== 0) throw new BenchError(`redis-server is missing; ${HOW}`);
   note('installing Redis: apt-get install redis-tools');
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' };
   const args = ['install', '-y', '--no-install-recommends', 'redis-tools'];
   try {
-    // The list of packages may be missing or old; then it is fetched and the installation tried once more.
+    // The package index may be missing or outdated. On failure, update it and retry once.
     await place.run(apt, args, { env }).catch(async () => {
       await place.run(apt, ['update'], { env });
       await place.run(apt, args, { env });

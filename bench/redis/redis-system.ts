@@ -1,4 +1,4 @@
-// A Redis server that syncs its log before it answers, and its own load tool: against it, and against eraft.
+// The systems that redis-benchmark drives: a Redis server that syncs before it replies, and eraft's Redis listener.
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
@@ -20,11 +20,11 @@ import {
   WARMUP_SECONDS,
 } from './systems.js';
 
-/** Keys as redis-benchmark has them: `key:` and twelve digits. */
+/** Writes keys in the format of redis-benchmark: `key:` followed by twelve digits. */
 const FILL = `for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', string.format('key:%012d', i), ARGV[3]) end`;
-/** What one script may do in eraft. */
+/** Stays within eraft's limit on the work of one script. */
 const FILL_KEYS = 10_000;
-/** Of the first, short run that tells how many operations a second are. */
+/** The size of a short first run, which estimates the operations per second. */
 const PROBE_OPERATIONS = 20_000;
 
 interface Running {
@@ -35,9 +35,9 @@ interface Running {
 }
 
 /**
- * `appendfsync always`: one write and one fdatasync for all commands of a turn of its event loop, before any is answered.
- * Its log is not rewritten while it is measured, which by default would begin whenever the log has doubled: this is Redis
- * at its best.
+ * Starts Redis with `appendfsync always`: it does one write and one fdatasync for all commands of an event-loop
+ * iteration, before it replies to any of them. AOF rewriting, which by default starts whenever the file has doubled, is
+ * disabled. This is the best case for Redis.
  */
 export async function startRedis({ place, note }: BenchContext, programs: RedisPrograms): Promise<RedisBenchSystem> {
   const dir = join(place.folder, 'redis');
@@ -58,11 +58,11 @@ export async function startRedis({ place, note }: BenchContext, programs: RedisP
   const running: Running = { place, programs, port, pids: [server.pid] };
   await server.ready(async () => (await askCli(running, ['PING'])) === 'PONG');
   const kept = await askCli(running, ['CONFIG', 'GET', 'appendfsync']);
-  if (!kept.endsWith('always')) throw new BenchError(`redis-server does not sync always, but: ${kept}`);
+  if (!kept.endsWith('always')) throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${kept}`);
   return systemOf('redis', running, note);
 }
 
-/** eraft as a client of Redis meets it, at its leader. */
+/** Starts an eraft cluster, and targets the Redis listener of its leader. */
 export async function startRedisDoor(
   { place, note }: BenchContext,
   programs: RedisPrograms,
@@ -87,13 +87,13 @@ function systemOf(name: SystemName, running: Running, note: BenchContext['note']
           ['EVAL', FILL, 0, from, Math.min(keys, from + FILL_KEYS), 'x'.repeat(VALUE_BYTES)].map(String),
         );
       const held = await askCli(running, ['DBSIZE']);
-      if (Number(held) !== keys) throw new BenchError(`${name} was not filled: ${held}`);
+      if (Number(held) !== keys) throw new BenchError(`filling ${name} failed: DBSIZE returned ${held}`);
     },
     load: (row, seconds) => loadRedis(running, row, seconds),
   };
 }
 
-/** @returns what it printed; '' when there is no server yet */
+/** Returns the output of redis-cli, or an empty string if it fails, for example because the server is not up yet. */
 async function askCli({ place, programs, port }: Running, command: readonly string[]): Promise<string> {
   const ran = await place.run(programs.cli, ['-p', port, ...command]).catch(() => undefined);
   return ran?.stdout.trim() ?? '';
@@ -105,7 +105,7 @@ async function loadRedis(running: Running, row: Row, seconds: number): Promise<L
   return runTool(running, row, probe.opsPerSecond * seconds);
 }
 
-/** The tool counts operations, not seconds. */
+/** Runs redis-benchmark, which takes an operation count instead of a duration. */
 async function runTool({ place, programs, port, pids }: Running, row: Row, operations: number): Promise<LoadFigures> {
   const count = Math.max(CONNECTIONS * row.pipeline, Math.round(operations));
   const options = { p: port, t: row.work === 'put' ? 'set' : 'get', c: CONNECTIONS, P: row.pipeline };

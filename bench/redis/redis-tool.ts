@@ -1,4 +1,4 @@
-// What redis-benchmark prints.
+// Parses the CSV output of redis-benchmark.
 import { BenchError } from '../lib/errors.js';
 
 export interface ToolFigures {
@@ -8,8 +8,8 @@ export interface ToolFigures {
 }
 
 /**
- * @param csv - a line of quoted names of columns, and one of quoted values for the one test
- * @throws BenchError for anything else
+ * @param csv - A line of quoted column names, followed by a line of quoted values for a single test.
+ * @throws BenchError if a required column is missing or is not a number.
  */
 export function parseRedisBenchmark(csv: string): ToolFigures {
   const lines = csv
@@ -19,7 +19,7 @@ export function parseRedisBenchmark(csv: string): ToolFigures {
   const [names = [], values = []] = lines.slice(-2);
   const value = (name: string): number => {
     const found = Number(values[names.indexOf(name)] ?? Number.NaN);
-    if (!Number.isFinite(found)) throw new BenchError(`redis-benchmark has printed no ${name}:\n${csv}`);
+    if (!Number.isFinite(found)) throw new BenchError(`the output of redis-benchmark has no ${name} value:\n${csv}`);
     return found;
   };
   return { opsPerSecond: value('rps'), p50Ms: value('p50_latency_ms'), p99Ms: value('p99_latency_ms') };

@@ -1,4 +1,4 @@
-// What is asked of every system, and how eraft is asked.
+// The workloads of `bench:redis`, the interface of its systems, and the system that uses eraft's native protocol.
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { fillEraft, type LoadFigures, loadEraft } from '../lib/eraft-load.js';
@@ -8,18 +8,18 @@ export type Work = (typeof WORKS)[number];
 export const PIPELINES: readonly number[] = [1, 16];
 export const CONNECTIONS = 50;
 export const VALUE_BYTES = 256;
-/** As long as the keys of redis-benchmark. */
+/** The same length as the keys of redis-benchmark. */
 export const KEY_BYTES = 16;
 export const WARMUP_SECONDS = 1;
 
 export interface Row {
   readonly work: Work;
-  /** Unanswered operations of each connection. */
+  /** Operations in flight per connection. */
   readonly pipeline: number;
   readonly keys: number;
 }
 
-/** `resp`: through the Redis protocol, loaded by redis-benchmark. */
+/** The `-resp` systems use the Redis protocol and are driven by redis-benchmark. The `-3` systems have three nodes. */
 export const OURS = ['eraft', 'eraft-3', 'eraft-resp', 'eraft-3-resp'] as const;
 export const SYSTEMS = [...OURS, 'redis'] as const;
 export type SystemName = (typeof SYSTEMS)[number];

@@ -1,4 +1,4 @@
-// The table of `bench:redis`, for people and as JSON.
+// Builds the result rows of `bench:redis`, and formats them as a table.
 import type { LoadFigures } from '../lib/eraft-load.js';
 import { figure, ratio, table, times } from '../lib/report.js';
 import type { Measured } from '../lib/rounds.js';
@@ -7,9 +7,9 @@ import { OURS, type Row, SYSTEMS, type SystemName } from './systems.js';
 export interface RedisRow extends Row {
   readonly connections: number;
   readonly systems: Readonly<Record<SystemName, LoadFigures>>;
-  /** Over redis, figure by figure. */
+  /** Each eraft system divided by Redis, for each metric. */
   readonly ratios: Readonly<Record<(typeof OURS)[number], LoadRatios>>;
-  /** Every measurement that the medians above are taken from. */
+  /** The individual measurements from which the medians are computed. */
   readonly rounds: Readonly<Record<string, readonly LoadFigures[]>>;
 }
 
@@ -47,7 +47,7 @@ function byName<N extends string, T>(names: readonly N[], of: (name: N) => T): R
   return Object.fromEntries(names.map((name) => [name, of(name)])) as Record<N, T>;
 }
 
-const HEADER = ['work', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
+const HEADER = ['workload', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
 
 export function renderRows(rows: readonly RedisRow[]): string {
   const lines = rows.flatMap(({ work, connections, pipeline, systems, ratios }) => [

@@ -1,4 +1,4 @@
-// npm run bench:services: what watchers, and keys that expire, cost those who write.
+// npm run bench:services: measures how watchers and key expiry affect writers.
 import { setTimeout as delay } from 'node:timers/promises';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
@@ -30,10 +30,10 @@ interface Options extends PlaceOptions {
 const WATCH_ROUNDS = 3;
 const CALLERS = 512;
 const VALUE = 'v'.repeat(256);
-/** Puts a second beside the keys that expire. */
+/** Puts per second of the background load while keys expire. */
 const RATE = 2_000;
 
-/** Returns how many calls were made. */
+/** Runs `CALLERS` concurrent loops of `call` while `shouldContinue` is true. Returns the number of calls. */
 async function flood(goesOn: (made: number) => boolean, call: (i: number) => Promise<unknown>): Promise<number> {
   let made = 0;
   const caller = async (): Promise<void> => {
@@ -43,7 +43,11 @@ async function flood(goesOn: (made: number) => boolean, call: (i: number) => Pro
   return made;
 }
 
-/** Watchers of keys that lie between those which are written, all on the leader. In turns, as the store has better and worse seconds. */
+/**
+ * Measures put throughput with idle watchers, all on the leader, whose prefixes are interleaved with the written keys.
+ * Then measures how long it takes to deliver one change to every watcher. The trials alternate because the store's
+ * throughput fluctuates.
+ */
 async function watch({ client, cluster }: ShardedStore, { seconds, watchers }: Options): Promise<string[]> {
   const measure = async (): Promise<{ rate: number; micros: number }> => {
     const [end, before] = [performance.now() + seconds * 1_000, cpuMicrosOf(cluster.pids)];
@@ -73,20 +77,21 @@ async function watch({ client, cluster }: ShardedStore, { seconds, watchers }: O
     ]);
     return { count, ...cost, heardMs: performance.now() - started };
   };
-  await measure(); // warms up
-  const trials = [await trial(0)]; // from the first watcher on, the history is kept
+  await measure(); // Warm up.
+  const trials = [await trial(0)]; // Must run first: the first watcher turns on the change log.
   for (let round = 0; round < WATCH_ROUNDS; round++) trials.push(await trial(1), await trial(watchers));
   return [0, 1, watchers].map((count) => {
     const own = trials.filter((trial) => trial.count === count);
     const [rate, micros, heardMs] = (['rate', 'micros', 'heardMs'] as const).map((name) =>
       figure(median(own.map((trial) => trial[name]))),
     );
-    return `${count} watchers of other keys: ${rate} puts/s, ${micros} µs of the nodes for each; a change for each watcher takes ${heardMs} ms`;
+    return `${count} watchers on other keys: ${rate} puts/s, ${micros} µs of node CPU per put; ${heardMs} ms to deliver one change to every watcher`;
   });
 }
 
 async function expiry({ client }: ShardedStore, { seconds, keys }: Options): Promise<string[]> {
-  const dueAt = performance.now() + keys / 40 + seconds * 1_000; // time enough to write them
+  // Allows for writing 40 keys per millisecond, plus the baseline measurement.
+  const dueAt = performance.now() + keys / 40 + seconds * 1_000;
   const ttlOf = (i: number): number => Math.ceil(dueAt - performance.now()) + ((i * 7_919) % 1_000);
   await flood(
     (i) => i < keys,
@@ -107,8 +112,8 @@ async function expiry({ client }: ShardedStore, { seconds, keys }: Options): Pro
     }
     const p99 = [before, recorder.takeRecent()].map(({ p99Us }) => figure(p99Us / 1_000));
     return [
-      `${keys} keys expire in one second: a watcher has all deletions after ${figure((performance.now() - dueAt) / 1_000)} s`,
-      `p99 of ${RATE} other puts/s: ${p99[0]} ms before, ${p99[1]} ms meanwhile; ${recorder.errors} errors`,
+      `${keys} keys expiring within one second: a watcher received all deletions after ${figure((performance.now() - dueAt) / 1_000)} s`,
+      `p99 of ${RATE} background puts/s: ${p99[0]} ms before expiry, ${p99[1]} ms during expiry; ${recorder.errors} errors`,
     ];
   } finally {
     await load.stop();
@@ -124,10 +129,10 @@ async function bench(options: Options, context: BenchContext): Promise<undefined
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const command = placedCommand('services', 'what watchers, and keys that expire, cost those who write', PARTS)
-    .option('--seconds <number>', 'of each measurement', wholeNumber(1, 3_600), 15)
-    .option('--watchers <number>', 'on one node', wholeNumber(2, 16_000), 10_000)
-    .option('--keys <number>', 'that expire in one second', wholeNumber(1, 3_000_000), 1_000_000);
+  const command = placedCommand('services', 'measure how watchers and key expiry affect writers', PARTS)
+    .option('--seconds <number>', 'duration of each measurement', wholeNumber(1, 3_600), 15)
+    .option('--watchers <number>', 'number of watchers, all on one node', wholeNumber(2, 16_000), 10_000)
+    .option('--keys <number>', 'number of keys that expire within one second', wholeNumber(1, 3_000_000), 1_000_000);
   return runBench<Options>(command, argv, bench);
 }
 

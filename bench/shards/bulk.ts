@@ -1,4 +1,4 @@
-// A large shard that moves or splits while it is written to, and others are, too.
+// Measures the impact on writes when a large shard splits or moves, both on that shard and on another one.
 import { setTimeout as delay } from 'node:timers/promises';
 import { fill } from '../../ts/cli/bench/load.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
@@ -15,13 +15,16 @@ import { PATIENCE_MS, type ShardedStore, withStore } from './store.js';
 
 export interface BulkOptions {
   readonly megabytes: number;
-  /** Puts a second: half of them to the large shard. */
+  /** Total puts per second. Half of them go to the large shard. */
   readonly rate: number;
-  /** Before, to compare with; and at least so long from the event on. */
+  /**
+   * The duration of the baseline measurement, and the minimum duration of the measurement that starts with the split or
+   * move.
+   */
   readonly seconds: number;
 }
 
-/** The large shard has all keys with these first letters, and splits between them. */
+/** The large shard holds the keys with these two prefixes, and is split between them. */
 const HALVES = ['a', 'b'] as const;
 const OTHERS = 'c';
 
@@ -38,13 +41,16 @@ export function split(options: BulkOptions, context: BenchContext): Promise<Row[
   });
 }
 
-/** From one node to another, with its leader: all nodes have a replica of each other shard, so it can have one only. */
+/**
+ * Moves a shard, and therefore its leader, from node 1 to node 2. The shard has a single replica, because with three
+ * replicas on three nodes it would have nowhere to move.
+ */
 export function move(options: BulkOptions, context: BenchContext): Promise<Row[]> {
   return withStore(context, 'move', async (store) => {
     const { client } = store;
     const { shards } = await client.cluster.split(OTHERS);
     const shard = shards[0]?.id;
-    if (shard === undefined) throw new BenchError('there are no shards');
+    if (shard === undefined) throw new BenchError('the split returned no shards');
     await client.cluster.move(shard, [1], PATIENT);
     await fillHalves(store, options, context);
     const seen = await watch(client, options, () => client.cluster.move(shard, [2], PATIENT));
@@ -52,7 +58,10 @@ export function move(options: BulkOptions, context: BenchContext): Promise<Row[]
   });
 }
 
-/** Ends when the databases have merged what was written: that is the cost of filling, and would hide the cost of the event. */
+/**
+ * Fills the large shard, and waits for RocksDB compaction to finish so that its cost does not mask that of the split or
+ * move.
+ */
 async function fillHalves(
   { client, cluster }: ShardedStore,
   { megabytes, seconds }: BulkOptions,
@@ -64,7 +73,7 @@ async function fillHalves(
   await untilQuiet(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
 }
 
-/** The keys that begin so. */
+/** Wraps `client` so that it prepends `prefix` to every key. */
 function below(client: Client, prefix: string): Target {
   return {
     put: (key, value) => client.put(`${prefix}${key}`, value),
@@ -73,22 +82,22 @@ function below(client: Client, prefix: string): Target {
 }
 
 interface Seen {
-  /** Of the half that had to wait longer. */
+  /** The longest time without a completed write in either half of the large shard. */
   readonly gapMs: number;
   readonly gapBeforeMs: number;
-  /** Of the other shard. */
+  /** The p99 latency of writes to the other shard. */
   readonly p99Ms: number;
   readonly p99BeforeMs: number;
-  /** Until it was done. */
+  /** The duration of the split or move. */
   readonly seconds: number;
   readonly errors: number;
 }
 
 const told = ({ gapBeforeMs, seconds, errors }: Seen): string =>
-  `${figure(gapBeforeMs)} ms before; done in ${figure(seconds)} s, ${errors} errors`;
-const p99Told = ({ p99Ms, p99BeforeMs }: Seen): string => `${figure(p99Ms)} and ${figure(p99BeforeMs)} ms`;
+  `baseline ${figure(gapBeforeMs)} ms; finished in ${figure(seconds)} s, ${errors} errors`;
+const p99Told = ({ p99Ms, p99BeforeMs }: Seen): string => `${figure(p99Ms)} vs ${figure(p99BeforeMs)} ms`;
 
-/** What those who write notice of an event. */
+/** Runs `event` under a steady write load, and measures write gaps and latency before and during it. */
 async function watch(client: Client, { rate, seconds }: BulkOptions, event: () => Promise<unknown>): Promise<Seen> {
   const watches = HALVES.map(() => new Watch());
   const others = new Recorder();

@@ -1,4 +1,5 @@
-// Nodes with very many groups that nobody uses: what they cost, and how soon they are there when something happens.
+// Measures nodes with many idle groups: their CPU and memory cost, and their recovery time after a node fails or
+// restarts.
 import { setTimeout as delay } from 'node:timers/promises';
 import { fill } from '../../ts/cli/bench/load.js';
 import type { BenchContext } from '../lib/command.js';
@@ -14,9 +15,9 @@ import { divide, NODES, processorOf, withStore } from './store.js';
 export interface CrowdOptions {
   readonly groups: number;
   readonly seconds: number;
-  /** Seconds until memory is measured: V8 gives back what a start has taken in steps, when a process does little. */
+  /** Seconds to wait before memory is measured. V8 releases its startup memory gradually while a process is idle. */
   readonly rest: number;
-  /** In the log of the node that is restarted. */
+  /** The size of the log on the node that is restarted. */
   readonly megabytes: number;
 }
 
@@ -24,7 +25,7 @@ const KEYS = 1_000_000;
 const ELECTION_MS = 1_000;
 const LOOK_MS = 10;
 const LEAD_MS_MAX = 60_000;
-/** Very many groups need a while after a start before all of them rest. */
+/** After a start, it takes a while until all groups are quiescent. */
 const REST_MS_MAX = 120_000;
 
 export function idle({ groups, seconds, rest }: CrowdOptions, context: BenchContext): Promise<Row[]> {
@@ -35,12 +36,14 @@ export function idle({ groups, seconds, rest }: CrowdOptions, context: BenchCont
     const memory = [many, one].map(({ rssBytes }) => `${figure(rssBytes / MIB)} MiB`);
     return [
       rowOf('idleProcessor', many.processor, `${figure(one.processor)} % with one group`),
-      rowOf('idleMemory', (many.rssBytes - one.rssBytes) / groups / 1_024, memory.join(' and ')),
+      rowOf('idleMemory', (many.rssBytes - one.rssBytes) / groups / 1_024, memory.join(' vs ')),
     ];
   });
 }
 
-/** Of nodes that were just started: without what earlier work has left in their memory. */
+/**
+ * Restarts the nodes, so that earlier work does not inflate their memory, and measures their idle CPU and memory usage.
+ */
 async function atRest(
   cluster: EraftCluster,
   seconds: number,
@@ -55,7 +58,7 @@ async function atRest(
   return { processor, rssBytes: median(cluster.pids.map(rssBytesOf)) };
 }
 
-/** The node dies that leads the first group, too. */
+/** Kills the node that leads the meta group, and measures the time until every group has a leader again. */
 export function death({ groups }: CrowdOptions, context: BenchContext): Promise<Row[]> {
   const flags = ['--election-timeout-ms', String(ELECTION_MS)];
   const kill = async (cluster: EraftCluster): Promise<Row[]> => {
@@ -65,11 +68,11 @@ export function death({ groups }: CrowdOptions, context: BenchContext): Promise<
     const started = performance.now();
     await cluster.killReplica(victim);
     while ((await ledBy(others)) < groups) {
-      if (performance.now() - started > LEAD_MS_MAX) throw new BenchError('groups are without a leader for a minute');
+      if (performance.now() - started > LEAD_MS_MAX) throw new BenchError('some groups still have no leader after 60 s');
       await delay(LOOK_MS);
     }
     const ms = performance.now() - started;
-    return [rowOf('death', ms / ELECTION_MS, `${figure(ms)} ms; it led ${led} of ${groups}`)];
+    return [rowOf('death', ms / ELECTION_MS, `${figure(ms)} ms; the killed node led ${led} of ${groups} groups`)];
   };
   const work = async (store: Parameters<typeof divide>[0]): Promise<Row[]> => {
     await divide(store, groups, KEYS, context.note);
@@ -78,7 +81,7 @@ export function death({ groups }: CrowdOptions, context: BenchContext): Promise<
   return withStore(context, 'death', work, flags);
 }
 
-/** Shards that are led by these nodes, as each says itself. */
+/** Returns the total number of shards that these nodes lead, according to their own metrics. */
 async function ledBy(endpoints: readonly string[]): Promise<number> {
   const counts = endpoints.map(async (endpoint) => {
     const metrics = await (await fetch(`http://${endpoint}/metrics`)).text();
@@ -87,7 +90,9 @@ async function ledBy(endpoints: readonly string[]): Promise<number> {
   return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0);
 }
 
-/** Another node is away, so that the log is kept. */
+/**
+ * Measures the restart time of a node with many groups and a long log. Another node is down, so the log is retained.
+ */
 export function restart({ groups, megabytes }: CrowdOptions, context: BenchContext): Promise<Row[]> {
   const work = async (store: Parameters<typeof divide>[0]): Promise<Row[]> => {
     const { cluster, client } = store;

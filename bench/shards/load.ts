@@ -1,4 +1,4 @@
-// The same load on a store of many shards, and on one that was never split.
+// Compares the same load on a cluster with many shards and on a cluster with one shard.
 import type { BenchContext } from '../lib/command.js';
 import { type EraftLoad, type LoadFigures, loadEraft } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
@@ -16,7 +16,7 @@ export interface LoadOptions {
 
 const KEYS = 10_000;
 
-/** At a steady rate, and at full speed: where each answer starts the next put. */
+/** Measures puts in a closed loop, where each response triggers the next put, and then at a fixed rate. */
 export function load(options: LoadOptions, context: BenchContext): Promise<Row[]> {
   return withStore(context, 'one', (one) =>
     withStore(context, 'many', async (many) => {
@@ -25,7 +25,7 @@ export function load(options: LoadOptions, context: BenchContext): Promise<Row[]
       const full = { connections: 8, inFlight: 64, seconds };
       const most = await compare(one, many, full, options, context);
       const steady = await compare(one, many, { ...full, rate }, options, context);
-      const from = (a: number, b: number, unit: string): string => `${figure(a)} and ${figure(b)} ${unit}`;
+      const from = (a: number, b: number, unit: string): string => `${figure(a)} vs ${figure(b)} ${unit}`;
       const throughput = (name: 'loadSteady' | 'loadThroughput', of: typeof most): Row =>
         rowOf(
           name,
@@ -55,6 +55,6 @@ async function compare(
   const found = await measureInTurns([system('one', one), system('many', many)], rounds, (name, round, figures) =>
     note(`load, ${name}, round ${round}: ${figure(figures.opsPerSecond)}/s, p99 ${figure(figures.p99Ms)} ms`),
   );
-  if (found.one === undefined || found.many === undefined) throw new BenchError('nothing was measured');
+  if (found.one === undefined || found.many === undefined) throw new BenchError('no measurements were taken');
   return { one: found.one.median, many: found.many.median };
 }

@@ -1,4 +1,4 @@
-// npm run bench:shards: what it costs that a store is divided into shards, and that these split and move.
+// npm run bench:shards: measures the overhead of sharding, and the impact of shard splits and moves.
 import type { Command } from 'commander';
 import {
   type BenchContext,
@@ -22,18 +22,18 @@ interface ShardsOptions extends PlaceOptions, LoadOptions, CrowdOptions, BulkOpt
 function shardsCommand(): Command {
   return placedCommand(
     'shards',
-    'what shards cost: under load, at rest, and when they move, split or lose a node',
+    'measure the cost of shards: under load, when idle, and during a move, split, node failure or restart',
     PARTS,
   )
-    .option('--rate <number>', 'puts a second, whatever happens', wholeNumber(4, 1_000_000), 5_000)
-    .option('--seconds <number>', 'of each measurement', wholeNumber(1, 3_600), 10)
-    .option('--rounds <number>', 'of load on one shard and on many; the median counts', wholeNumber(1, 99), 3)
-    .option('--shards <number>', 'under load', wholeNumber(2, 10_000), 64)
-    .option('--groups <number>', 'at rest, and when a node dies or is restarted', wholeNumber(2, 10_000), 1_000)
-    .option('--rest <number>', 'until the memory of idle nodes is measured', wholeNumber(0, 3_600), 120)
+    .option('--rate <number>', 'puts per second (open loop)', wholeNumber(4, 1_000_000), 5_000)
+    .option('--seconds <number>', 'duration of each measurement', wholeNumber(1, 3_600), 10)
+    .option('--rounds <number>', 'measurements per cluster in the load case; the median is reported', wholeNumber(1, 99), 3)
+    .option('--shards <number>', 'number of shards in the load case', wholeNumber(2, 10_000), 64)
+    .option('--groups <number>', 'number of groups in the idle, node failure and restart cases', wholeNumber(2, 10_000), 1_000)
+    .option('--rest <number>', 'seconds to wait before the memory of idle nodes is measured', wholeNumber(0, 3_600), 120)
     .option(
       '--megabytes <number>',
-      'of the shard that moves or splits, and in the log',
+      'size of the shard that moves or splits, and of the log in the restart case',
       wholeNumber(1, 100_000),
       1_024,
     );

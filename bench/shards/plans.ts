@@ -1,11 +1,11 @@
-// What is written: to fill shards, and to see whether they can be written to.
+// Load plans for filling shards and for probing their write availability.
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { KEY_BYTES } from './store.js';
 
 export const MIB = 1024 * 1024;
 export const VALUE_BYTES = 4_096;
 
-/** At a steady rate, in small values. */
+/** Returns a plan that puts small values at `rate` per second. */
 export function steadyPlan(rate: number): BenchPlan {
   return {
     workload: 'put',
@@ -27,7 +27,7 @@ export function steadyPlan(rate: number): BenchPlan {
   };
 }
 
-/** Each key once. */
+/** Returns a plan whose keys hold `megabytes` of data after each has been written once. */
 export function fillPlan(megabytes: number): BenchPlan {
   return { ...steadyPlan(0), keys: Math.ceil((megabytes * MIB) / VALUE_BYTES), valueBytes: VALUE_BYTES };
 }

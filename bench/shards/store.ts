@@ -1,4 +1,4 @@
-// Three nodes whose store is divided into shards.
+// Helpers for benchmarks on a sharded three-node cluster.
 import { keyAt } from '../../ts/cli/bench/keys.js';
 import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';
@@ -7,7 +7,7 @@ import { cpuMicrosOf, untilQuiet } from '../lib/processes.js';
 
 export const NODES = [1, 2, 3] as const;
 export const KEY_BYTES = 8;
-/** Moves and the like take as long as the data need. */
+/** Long, because the duration of a move or split depends on the amount of data. */
 export const PATIENCE_MS = 600_000;
 const QUIET = { share: 0.1, patienceMs: 30_000 };
 
@@ -16,7 +16,7 @@ export interface ShardedStore {
   readonly client: Client;
 }
 
-/** Starts the nodes, lets `work` have them, and ends them. */
+/** Starts a cluster and a client, calls `run`, and then stops both. */
 export async function withStore<T>(
   { place }: BenchContext,
   name: string,
@@ -36,7 +36,7 @@ export async function withStore<T>(
   }
 }
 
-/** Into so many shards, with equal parts of the numbered keys from 0 to `keys`. Resolves when nothing moves any more. */
+/** Splits the numbered keys from 0 to `keys` into `shards` equal ranges, and waits until the nodes are idle. */
 export async function divide(
   { cluster, client }: ShardedStore,
   shards: number,
@@ -46,11 +46,11 @@ export async function divide(
   const started = performance.now();
   for (let i = 1; i < shards; i++) await client.cluster.split(keyAt(Math.floor((i * keys) / shards), KEY_BYTES));
   const ms = performance.now() - started;
-  note(`${shards} shards, ${(ms / Math.max(1, shards - 1)).toFixed(1)} ms for a split`);
+  note(`${shards} shards, ${(ms / Math.max(1, shards - 1)).toFixed(1)} ms per split`);
   await untilQuiet(cluster.pids, QUIET);
 }
 
-/** The share of a core that the busiest process takes, in percent. */
+/** Returns the CPU usage of the busiest process over `seconds`, as a percentage of one core. */
 export async function processorOf(pids: readonly number[], seconds: number): Promise<number> {
   const read = (): number[] => pids.map((pid) => cpuMicrosOf([pid]));
   const [before, started] = [read(), performance.now()];

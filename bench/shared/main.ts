@@ -1,4 +1,4 @@
-// npm run bench:shared: how long do the others wait when the process that holds a shared folder is killed?
+// npm run bench:shared: measures how long the other processes wait when the owner of a shared directory is killed.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -19,14 +19,14 @@ import type { Order, Tally } from './sharer.js';
 
 const SHARER = fileURLToPath(new URL('./sharer.js', import.meta.url));
 const HEAVY = 256;
-/** What the successor has to catch up with shows within this time. */
+/** The time to wait after the kill. The new owner's recovery delays the calls that start within this window. */
 const AFTER_MS = 500;
 
-/** Puts in flight from each process: in the seconds before the kill, and during it. */
+/** Puts in flight per process, in the seconds before the kill and during the takeover. */
 const TRIALS = {
-  light: { title: 'light writing', before: 0, during: 0 },
-  after: { title: 'after heavy writing', before: HEAVY, during: 0 },
-  under: { title: 'under heavy writing', before: HEAVY, during: HEAVY },
+  light: { title: 'light writes', before: 0, during: 0 },
+  after: { title: 'after heavy writes', before: HEAVY, during: 0 },
+  under: { title: 'during heavy writes', before: HEAVY, during: HEAVY },
 } as const;
 type Trial = keyof typeof TRIALS;
 const NAMES = Object.keys(TRIALS) as Trial[];
@@ -36,10 +36,10 @@ interface SharedOptions extends CommonOptions {
   readonly storage: string;
 }
 
-/** One figure of each for each kill. */
+/** The results of one trial. Each array has one element per kill. */
 export interface SharedRow {
   readonly trial: Trial;
-  /** The longest call of any survivor; and of anybody in the seconds before. */
+  /** The longest call of any surviving process. `baselineMs` is the longest call of any process before the kill. */
   readonly waitsMs: number[];
   readonly usualMs: number[];
   readonly putsPerSecond: number[];
@@ -62,7 +62,7 @@ async function measure(trial: Trial, options: SharedOptions, { place, note }: Be
     const seconds = (performance.now() - began) / 1_000;
     const tallies = await tell({ inFlight: during });
     const holder = tallies.findIndex(({ holds }) => holds);
-    if (holder < 0) throw new BenchError('nobody holds the folder');
+    if (holder < 0) throw new BenchError('no process owns the shared directory');
     sharers.splice(holder, 1)[0]?.kill();
     await delay(AFTER_MS);
     row.waitsMs.push(worst(await tell({ inFlight: 0 })));
@@ -81,17 +81,17 @@ async function bench(options: SharedOptions, context: BenchContext): Promise<num
     TRIALS[trial].title,
     ...[median(waitsMs), Math.max(...waitsMs), median(usualMs), median(putsPerSecond)].map(figure),
   ]);
-  const header = ['longest call when the holder is killed', 'median ms', 'worst ms', 'without a kill', 'puts/s before'];
+  const header = ['longest call when the owner is killed', 'median ms', 'worst ms', 'baseline ms', 'puts/s before'];
   process.stdout.write(`\n${renderMachine(context.report.machine)}\n${table(header, lines)}`);
   writeJson(options.json, { ...context.report, rows });
   return 0;
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const about = 'how long the others wait when the process that holds a shared folder is killed';
+  const about = 'measure how long the other processes wait when the owner of a shared directory is killed';
   const command = benchCommand('shared', about, NAMES, { rounds: 10, seconds: 2 })
-    .option('--processes <number>', 'that share the folder', wholeNumber(2, 64), 3)
-    .option('--storage <json>', 'options of the store, as in {"flushLogBytes":134217728}', '{}');
+    .option('--processes <number>', 'number of processes that share the directory', wholeNumber(2, 64), 3)
+    .option('--storage <json>', 'storage options, for example {"flushLogBytes":134217728}', '{}');
   return runBench<SharedOptions>(command, argv, bench);
 }
 

@@ -1,18 +1,19 @@
-// One process that shares the folder. It answers each line, an Order, with one line, a Tally of the time since the order before.
+// A child process that uses the shared directory. For each input line, a `WorkerCommand`, it prints one line with the
+// `WorkerStats` since the previous command.
 import { randomBytes } from 'node:crypto';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Store } from '../../ts/index.js';
 
 export interface Order {
-  /** Puts in flight from now on, besides the probe. */
+  /** The number of puts to keep in flight from now on, in addition to the latency probe. */
   readonly inFlight: number;
 }
 
 export interface Tally {
   readonly holds: boolean;
   readonly puts: number;
-  /** The longest that the probe has waited for a put and a get. */
+  /** The longest duration of a probe, which is a concurrent put and get. */
   readonly worstMs: number;
 }
 
@@ -46,7 +47,7 @@ async function keepProbing(): Promise<void> {
 void keepProbing();
 for await (const line of createInterface({ input: process.stdin })) {
   wanted = (JSON.parse(line) as Order).inFlight;
-  await probe(); // behind one that still waits
+  await probe(); // Completes after any pending probe, so that the statistics include that one too.
   process.stdout.write(`${JSON.stringify({ holds: store.holdsFolder, puts, worstMs } satisfies Tally)}\n`);
   [puts, worstMs] = [0, 0];
   while (writers < wanted) void write();

@@ -1,4 +1,4 @@
-// npm run bench:soak: three replicas under a steady load, and whether anything grows that should not.
+// npm run bench:soak: runs three nodes under a steady load, and checks whether memory, disk usage or latency grows.
 import { Command } from 'commander';
 import { type BenchContext, type PlaceOptions, runBench, startedAs, wholeNumber } from '../lib/command.js';
 import { UsageError } from '../lib/errors.js';
@@ -15,38 +15,38 @@ interface SoakOptions extends PlaceOptions, Omit<SoakPlan, 'periodSeconds' | 'wa
 }
 
 function soakCommand(): Command {
-  const KEYS_MAX = 100_000_000; // of 8 digits
+  const KEYS_MAX = 100_000_000; // Keys have 8 digits.
   return new Command('npm run bench:soak --')
-    .description('three replica processes under a steady load of reads and writes: does anything grow?')
-    .option('--minutes <number>', 'how long', wholeNumber(1, 100_000), 20)
-    .option('--period <seconds>', 'look and tell so often', wholeNumber(1, 3_600), 60)
-    .option('--warmup <periods>', 'not judged (default: the first quarter)', wholeNumber(0))
-    .option('--load <percent>', 'of the capacity in a closed loop, measured first', wholeNumber(1, 100), 70)
-    .option('--calibrate-seconds <number>', 'for measuring the capacity', wholeNumber(1, 3_600), 20)
-    .option('--rate <number>', 'operations a second, instead of a share of the capacity', wholeNumber(0), 0)
-    .option('--keys <number>', 'how many; they are written again and again', wholeNumber(1, KEYS_MAX), 100_000)
-    .option('--value-bytes <number>', 'length of a value', wholeNumber(0, MIB), 256)
-    .option('--read-percent <number>', 'of 100 operations', wholeNumber(0, 100), 50)
-    .option('--connections <number>', 'each a client of its own', wholeNumber(1, 1_024), 16)
-    .option('--json <file>', 'write the figures to a file, too')
-    .option('--dir <folder>', 'where to put data while it runs (default: in the cache folder of the user)')
+    .description('run three nodes under a steady load of reads and writes, and check for growth in memory, disk usage and latency')
+    .option('--minutes <number>', 'duration of the run', wholeNumber(1, 100_000), 20)
+    .option('--period <seconds>', 'interval between reported samples', wholeNumber(1, 3_600), 60)
+    .option('--warmup <periods>', 'initial periods to exclude from the verdict (default: the first quarter)', wholeNumber(0))
+    .option('--load <percent>', 'load as a percentage of the closed-loop capacity, which is measured first', wholeNumber(1, 100), 70)
+    .option('--calibrate-seconds <number>', 'duration of the capacity measurement', wholeNumber(1, 3_600), 20)
+    .option('--rate <number>', 'fixed operations per second; overrides --load', wholeNumber(0), 0)
+    .option('--keys <number>', 'number of distinct keys, which are overwritten repeatedly', wholeNumber(1, KEYS_MAX), 100_000)
+    .option('--value-bytes <number>', 'size of each value', wholeNumber(0, MIB), 256)
+    .option('--read-percent <number>', 'percentage of operations that are reads', wholeNumber(0, 100), 50)
+    .option('--connections <number>', 'number of clients, each with its own connection', wholeNumber(1, 1_024), 16)
+    .option('--json <file>', 'also write the results to this file as JSON')
+    .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
     .allowExcessArguments(false);
 }
 
-/** @throws UsageError when nothing would be left to look at */
+/** @throws UsageError if no period would remain after the warm-up. */
 export function planOf(options: SoakOptions): SoakPlan {
   const { period, warmup, load, ...rest } = options;
   const periods = Math.round((options.minutes * 60) / period);
   if (periods < 1) throw new UsageError(`--period ${period} is longer than --minutes ${options.minutes}`);
   const warmupPeriods = warmup ?? Math.ceil(periods / 4);
-  if (warmupPeriods >= periods) throw new UsageError(`--warmup ${warmupPeriods} leaves none of ${periods} periods`);
+  if (warmupPeriods >= periods) throw new UsageError(`--warmup ${warmupPeriods} must be less than the number of periods (${periods})`);
   const calibrateSeconds = options.calibrateSeconds;
   return { ...rest, calibrateSeconds, periodSeconds: period, warmupPeriods, loadPercent: load };
 }
 
 const COLUMNS = [9, 10, 8, 8, 34, 10, 7] as const;
-const HEADER = ['period', 'ops/s', 'p50 ms', 'p99 ms', 'RSS MiB: replicas 1 2 3, load', 'disk MiB', 'errors'];
+const HEADER = ['period', 'ops/s', 'p50 ms', 'p99 ms', 'RSS MiB: nodes 1 2 3, client', 'disk MiB', 'errors'];
 
 const mebibytes = (bytes: number): string => (bytes / MIB).toFixed(0);
 
@@ -61,7 +61,7 @@ function renderPeriod({ period, warm, perSecond, p50Ms, p99Ms, rssBytes, diskByt
   return line([name, figure(perSecond), ...latencies, memory, mebibytes(diskBytes), String(errors)]);
 }
 
-/** What is judged, of the periods that are warm. */
+/** Returns the series that are checked for drift, without the warm-up periods. */
 export function seriesOf(periods: readonly Period[]): Series[] {
   const warm = periods.filter((each) => each.warm);
   const names = Object.keys(periods[0]?.rssBytes ?? {});
@@ -73,7 +73,7 @@ export function seriesOf(periods: readonly Period[]): Series[] {
         values: warm.map((p) => p.rssBytes[name] ?? Number.NaN),
       }),
     ),
-    { name: 'disk, all folders', kind: 'disk', values: warm.map((p) => p.diskBytes) },
+    { name: 'disk, all nodes', kind: 'disk', values: warm.map((p) => p.diskBytes) },
     { name: 'p99', kind: 'p99', values: warm.map((p) => p.p99Ms) },
   ];
 }
@@ -85,17 +85,17 @@ function verdictOf({ periods, asked }: Soaked, series: readonly SeriesVerdict[])
 }
 
 const EXPLAINED: Readonly<Record<Verdict, string>> = {
-  steady: 'nothing grows beyond noise',
-  drift: 'something grows beyond noise',
-  'too short': `a judgement takes ${POINTS_MIN} periods after the warm-up`,
-  'not held': 'the load was not held, or met errors: nothing can be said',
+  steady: 'no series grew by more than its tolerance',
+  drift: 'at least one series grew by more than its tolerance',
+  'too short': `a verdict requires at least ${POINTS_MIN} periods after the warm-up`,
+  'load not sustained': 'the target rate was missed or operations failed, so the run is inconclusive',
 };
 
 function renderVerdict(series: readonly SeriesVerdict[], verdict: Verdict, soaked: Soaked): string {
   const rows = series.map(({ name, kind, verdict: of, median, slope, slopeLow, growth, tolerance }) => [
     ...[name, ...[median, slope, slopeLow, growth, tolerance].map((value) => amountOf(kind, value)), of],
   ]);
-  const header = ['series', 'median', 'slope a period', 'at least', 'growth', 'noise up to', 'verdict'];
+  const header = ['series', 'median', 'slope per period', 'lower bound', 'growth', 'tolerance', 'verdict'];
   const errors = Object.entries(soaked.errors).map(([code, times]) => `${code} ${times}`);
   const met = errors.length === 0 ? '' : `errors: ${errors.join(', ')}\n`;
   return `\n${table(header, rows)}\n${met}verdict: ${verdict}: ${EXPLAINED[verdict]}\n`;
@@ -110,7 +110,7 @@ async function run(options: SoakOptions, context: BenchContext): Promise<number>
   process.stdout.write(renderVerdict(series, verdict, soaked));
   const { periods, ...more } = soaked;
   writeJson(options.json, { ...context.report, plan, ...more, rows: periods, series, verdict });
-  return verdict === 'drift' || verdict === 'not held' ? 1 : 0;
+  return verdict === 'drift' || verdict === 'load not sustained' ? 1 : 0;
 }
 
 export function main(argv: readonly string[]): Promise<number> {

@@ -1,4 +1,4 @@
-// Growth in a noisy series, without being taken in by single bad minutes.
+// Estimates the trend of a noisy series in a way that is robust against outliers.
 
 export interface Point {
   readonly x: number;
@@ -8,7 +8,7 @@ export interface Point {
 export interface Slope {
   /** The median of the slopes of all pairs of points. */
   readonly perX: number;
-  /** Bounds within which the true slope lies in 95 of 100 cases, were the points independent of each other. */
+  /** `low` and `high` bound the 95% confidence interval of the slope, assuming independent points. */
   readonly low: number;
   readonly high: number;
 }
@@ -16,20 +16,21 @@ export interface Slope {
 const Z_95 = 1.96;
 
 /**
- * The Theil–Sen estimator with Sen's confidence bounds: up to 29 % of the points may lie anywhere.
+ * The Theil–Sen estimator with Sen's confidence bounds. It tolerates up to 29% outliers.
  * Source: Sen, Estimates of the Regression Coefficient Based on Kendall's Tau, JASA 63, 1968.
  *
- * @param points - each with another x, at least two
+ * @param points - At least two points, with distinct x values.
  */
 export function theilSen(points: readonly Point[]): Slope {
   const slopes: number[] = [];
   for (const [i, a] of points.entries()) {
     for (const b of points.slice(i + 1)) slopes.push((b.y - a.y) / (b.x - a.x));
   }
-  if (slopes.length === 0) throw new RangeError('a slope takes two points');
+  if (slopes.length === 0) throw new RangeError('a slope requires at least two points');
   slopes.sort((a, b) => a - b);
   const n = points.length;
-  const spread = Z_95 * Math.sqrt((n * (n - 1) * (2 * n + 5)) / 18); // of Kendall's S when there is no trend
+  // The square root is the standard deviation of Kendall's S if there is no trend.
+  const spread = Z_95 * Math.sqrt((n * (n - 1) * (2 * n + 5)) / 18);
   const at = (rank: number): number => slopes[Math.min(slopes.length - 1, Math.max(0, rank))] ?? Number.NaN;
   const middle = (at((slopes.length - 1) >> 1) + at(slopes.length >> 1)) / 2;
   const low = Math.floor((slopes.length - spread) / 2) - 1;

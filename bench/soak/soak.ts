@@ -1,4 +1,5 @@
-// One soak: fill, calibrate, then a steady load for as long as it is asked for, looked at period by period.
+// One soak run: fills the store, measures its capacity, and then applies a steady load and records metrics for each
+// period.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fill, Load } from '../../ts/cli/bench/load.js';
@@ -16,12 +17,12 @@ const FOLDER = 'eraft';
 export interface SoakPlan {
   readonly minutes: number;
   readonly periodSeconds: number;
-  /** Periods at the beginning that are not judged. */
+  /** The number of initial periods that are excluded from the verdict. */
   readonly warmupPeriods: number;
-  /** Share of the capacity. */
+  /** The load as a percentage of the measured capacity. */
   readonly loadPercent: number;
   readonly calibrateSeconds: number;
-  /** Operations a second; 0: to be found out. */
+  /** Operations per second. If zero, the rate is derived from the capacity and `loadPercent`. */
   readonly rate: number;
   readonly keys: number;
   readonly valueBytes: number;
@@ -29,10 +30,11 @@ export interface SoakPlan {
   readonly connections: number;
 }
 
-/** What was seen in one period. */
+/** The metrics of one period. */
 export interface Period extends Watched {
-  /** From 1. */
+  /** The period's number, starting at 1. */
   readonly period: number;
+  /** True if the period is after the warm-up. */
   readonly warm: boolean;
   readonly perSecond: number;
   readonly p50Ms: number;
@@ -41,14 +43,14 @@ export interface Period extends Watched {
 }
 
 export interface Soaked {
-  /** Operations a second in a closed loop; undefined: was not looked for. */
+  /** Operations per second in a closed loop. Undefined if the plan has a fixed rate. */
   readonly capacity: number | undefined;
   readonly asked: number;
   readonly periods: readonly Period[];
   readonly errors: Readonly<Record<string, number>>;
 }
 
-/** Of each connection: enough together to keep the replicas busy in a closed loop. */
+/** The total over all connections. It is enough to saturate the nodes in a closed loop. */
 const CALLERS = 1_024;
 
 function benchPlanOf(plan: SoakPlan, endpoints: readonly string[], rate: number): BenchPlan {
@@ -72,7 +74,7 @@ function benchPlanOf(plan: SoakPlan, endpoints: readonly string[], rate: number)
   };
 }
 
-/** @param onPeriod - hears of each period as it ends */
+/** @param onPeriod - Called at the end of each period. */
 export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (period: Period) => void): Promise<Soaked> {
   const cluster = await EraftCluster.start(context.place, { replicas: REPLICAS, name: FOLDER });
   const connect = (): Promise<Client> => Client.connect(cluster.endpoints, { timeoutMs: 5_000 });
@@ -83,9 +85,9 @@ export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (per
     await fill(closed, clients, () => undefined);
     const capacity = plan.rate > 0 ? undefined : await calibrate(closed, clients, plan.calibrateSeconds, context);
     const asked = capacity === undefined ? plan.rate : Math.round((capacity * plan.loadPercent) / 100);
-    context.note(`steady load: ${asked} operations a second, for ${plan.minutes} min`);
-    const replicas = cluster.pids.map((pid, i) => [`replica ${i + 1}`, pid] as const);
-    const pids = { ...Object.fromEntries(replicas), load: process.pid };
+    context.note(`steady load: ${asked} operations per second for ${plan.minutes} min`);
+    const replicas = cluster.pids.map((pid, i) => [`node ${i + 1}`, pid] as const);
+    const pids = { ...Object.fromEntries(replicas), client: process.pid };
     const watch = new Watch(pids, join(context.place.folder, FOLDER));
     const soaked = await keepUp(plan, benchPlanOf(plan, cluster.endpoints, asked), clients, watch, onPeriod);
     return { capacity, asked, ...soaked };
@@ -95,7 +97,7 @@ export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (per
   }
 }
 
-/** The closed loop's rate in the later part of the time. */
+/** Runs a closed loop for `seconds`, and returns its operations per second. The first quarter is a warm-up. */
 async function calibrate(
   plan: BenchPlan,
   clients: readonly Client[],
@@ -112,7 +114,7 @@ async function calibrate(
   const perSecond = (recorder.operations * 1_000) / (performance.now() - started);
   load.stop();
   await running;
-  note(`capacity, closed loop of ${CALLERS} callers: ${Math.round(perSecond)} operations a second`);
+  note(`capacity (closed loop, ${CALLERS} callers): ${Math.round(perSecond)} operations per second`);
   return perSecond;
 }
 

@@ -1,4 +1,5 @@
-// An open loop that leaves the processor to the replicas: what is due begins in bulk, once in a millisecond or two.
+// An open-loop load generator. It issues the due operations together every millisecond or two, which leaves most of the
+// CPU to the nodes.
 import { seededRandom } from '../../ts/base/random.js';
 import { keyAt, keyIndexes, someValue } from '../../ts/cli/bench/keys.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
@@ -10,15 +11,15 @@ const DRAIN_POLL_MS = 10;
 
 const now = (): number => Number(process.hrtime.bigint());
 
-/** What a load needs of a client. */
+/** The client methods that the load calls. */
 export type Target = Pick<KeyValue, 'put' | 'get'>;
 
-/** Who counts what becomes of the operations. */
+/** Receives the latency or the error of each operation. */
 type Counts = Pick<Recorder, 'done' | 'failed'>;
 
 /**
- * Operation n is due at start + n / rate, and its latency counts from there, however late it begins: a replica that
- * stands still cannot hide what should have begun meanwhile. So half a tick is part of every latency.
+ * Operation n is scheduled for `start + n / rate`, and its latency is measured from that time even if it is issued
+ * late. This avoids coordinated omission when a node stalls. On average it adds half a timer tick to every latency.
  */
 export class SteadyLoad {
   readonly #plan: BenchPlan;
@@ -32,7 +33,7 @@ export class SteadyLoad {
   #begun = 0;
   #outstanding = 0;
 
-  /** Begins at once. */
+  /** Starts the load immediately. */
   constructor(plan: BenchPlan, clients: readonly Target[], recorder: Counts) {
     this.#plan = plan;
     this.#clients = clients;
@@ -43,7 +44,7 @@ export class SteadyLoad {
     this.#timer = setInterval(() => this.#beginDue(), TICK_MS);
   }
 
-  /** Resolves when every answer is there. */
+  /** Stops issuing operations, and waits for the outstanding ones. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     while (this.#outstanding > 0) await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));

@@ -1,24 +1,27 @@
-// Has something grown that should not have? The judgement at the end of a soak.
+// Decides at the end of a soak run whether memory, disk usage or latency has drifted upwards.
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { median } from '../lib/rounds.js';
 import { theilSen } from './slope.js';
 
-/** Fewer points allow no judgement: chance alone would often put three or four in order. */
+/** The minimum number of points for a verdict. Three or four points would often increase by chance. */
 export const POINTS_MIN = 5;
 
 export type SeriesKind = 'rss' | 'disk' | 'p99';
 
-/** Growth over all points that is taken for noise: a share of the level, or an amount, whichever is more. */
+/**
+ * The growth over the whole series that counts as noise: a fraction of the median or an absolute amount, whichever is
+ * larger.
+ */
 const TOLERANCE: Readonly<Record<SeriesKind, { readonly share: number; readonly amount: number }>> = {
   rss: { share: 0.05, amount: 16 * MiB },
-  disk: { share: 0.1, amount: 64 * MiB }, // a file of the log
-  p99: { share: 0.25, amount: 1 }, // ms
+  disk: { share: 0.1, amount: 64 * MiB }, // One WAL segment.
+  p99: { share: 0.25, amount: 1 }, // Milliseconds.
 };
 
 export interface Series {
   readonly name: string;
   readonly kind: SeriesKind;
-  /** Once warm, one value for each period. Bytes, or milliseconds. */
+  /** One value per period after the warm-up, in bytes or milliseconds. */
   readonly values: readonly number[];
 }
 
@@ -27,15 +30,15 @@ export interface SeriesVerdict {
   readonly kind: SeriesKind;
   readonly verdict: 'steady' | 'drift' | 'too short';
   readonly median: number;
-  /** In a period; `low`: the least that it is in 95 of 100 cases. */
+  /** The growth per period. `slopeLow` is the lower bound of its 95% confidence interval. */
   readonly slope: number;
   readonly slopeLow: number;
-  /** What the slope makes of the whole series, and what is taken for noise. */
+  /** The growth over the whole series, computed from the slope. Growth up to `tolerance` counts as noise. */
   readonly growth: number;
   readonly tolerance: number;
 }
 
-/** Drift is growth that is both certain, given the scatter, and large enough to matter. */
+/** Reports drift if the growth is statistically significant and also exceeds the tolerance. */
 export function judge({ name, kind, values }: Series): SeriesVerdict {
   const level = values.length === 0 ? Number.NaN : median(values);
   const { share, amount } = TOLERANCE[kind];
@@ -50,10 +53,10 @@ export function judge({ name, kind, values }: Series): SeriesVerdict {
   return { name, kind, verdict, median: level, slope: perX, slopeLow: low, growth, tolerance };
 }
 
-export type Verdict = 'steady' | 'drift' | 'too short' | 'not held';
+export type Verdict = 'steady' | 'drift' | 'too short' | 'load not sustained';
 
 export interface Held {
-  /** Operations a second, in each period once warm. */
+  /** The operations per second in each period after the warm-up. */
   readonly perSecond: readonly number[];
   readonly asked: number;
   readonly errors: number;
@@ -61,14 +64,17 @@ export interface Held {
 
 const HELD_SHARE = 0.95;
 
-/** Of the whole run. A load that was not held, or met errors, proves nothing. */
+/**
+ * Returns the verdict for the whole run. Without drift, a run that missed its target rate or had errors is
+ * inconclusive.
+ */
 export function overall(series: readonly SeriesVerdict[], held: Held): Verdict {
   if (series.some(({ verdict }) => verdict === 'drift')) return 'drift';
-  if (held.errors > 0 || held.perSecond.some((each) => each < HELD_SHARE * held.asked)) return 'not held';
+  if (held.errors > 0 || held.perSecond.some((each) => each < HELD_SHARE * held.asked)) return 'load not sustained';
   return series.some(({ verdict }) => verdict === 'too short') ? 'too short' : 'steady';
 }
 
-/** Of `kind`: bytes as MiB, milliseconds as they are. */
+/** Formats a value of a series: bytes as MiB, and latency as milliseconds. */
 export function amountOf(kind: SeriesKind, value: number): string {
   if (!Number.isFinite(value)) return '-';
   return kind === 'p99' ? `${value.toFixed(2)} ms` : `${(value / KiB / KiB).toFixed(1)} MiB`;

@@ -1,4 +1,4 @@
-// What is looked at while a soak runs: memory of the processes, disk of the folders.
+// Samples the memory of processes and the disk usage of a directory during a soak run.
 import { lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { BenchError } from '../lib/errors.js';
@@ -6,9 +6,9 @@ import { rssBytesOf } from '../lib/processes.js';
 import { median } from '../lib/rounds.js';
 
 const SAMPLE_MS = 2_000;
-const BLOCK_BYTES = 512; // st_blocks counts these, whatever the file system's blocks are
+const BLOCK_BYTES = 512; // The unit of st_blocks, regardless of the file system's block size.
 
-/** Allocated by all files below `folder`. Files may come and go meanwhile. */
+/** Returns the bytes allocated to all files under `dir`. It tolerates files that are deleted during the scan. */
 export function diskBytesOf(folder: string): number {
   let bytes = 0;
   for (const entry of readdirSync(folder, { recursive: true, withFileTypes: true })) {
@@ -19,12 +19,12 @@ export function diskBytesOf(folder: string): number {
 }
 
 export interface Watched {
-  /** By name; the median of a period. */
+  /** The median resident set size during a period, by process name. */
   readonly rssBytes: Readonly<Record<string, number>>;
   readonly diskBytes: number;
 }
 
-/** Samples until stopped. */
+/** Takes a sample every `SAMPLE_MS` until it is stopped. */
 export class Watch {
   readonly #pids: Readonly<Record<string, number>>;
   readonly #folder: string;
@@ -33,14 +33,21 @@ export class Watch {
   #disk: number[] = [];
   #failure: unknown;
 
-  /** @param pids - by name @param folder - whose bytes count as disk */
+  /**
+   * @param pids - The processes to sample, by name.
+   * @param dir - The directory whose disk usage is sampled.
+   */
   constructor(pids: Readonly<Record<string, number>>, folder: string) {
     this.#pids = pids;
     this.#folder = folder;
     this.#timer = setInterval(() => this.#trySample(), SAMPLE_MS);
   }
 
-  /** Since the last call. @throws BenchError when a process has ended */
+  /**
+   * Returns the medians of the samples since the previous call.
+   *
+   * @throws BenchError if a process has exited.
+   */
   take(): Watched {
     this.#trySample();
     if (this.#failure !== undefined) throw this.#failure;
@@ -78,8 +85,8 @@ function rssOf(name: string, pid: number): number {
   try {
     bytes = rssBytesOf(pid);
   } catch {
-    // told below
+    // Reported by the error below.
   }
-  if (Number.isNaN(bytes)) throw new BenchError(`${name} (process ${pid}) has ended`);
+  if (Number.isNaN(bytes)) throw new BenchError(`${name} (process ${pid}) has exited`);
   return bytes;
 }

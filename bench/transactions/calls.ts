@@ -1,4 +1,5 @@
-// The same calls within a shard and across shards, in turns, on three shards that three different nodes lead.
+// Compares the same calls within one shard and across shards, in interleaved rounds. The cluster has three shards, each
+// led by a different node.
 import { seededRandom } from '../../ts/base/random.js';
 import { Client } from '../../ts/client/client.js';
 import type { CommonOptions } from '../lib/command.js';
@@ -19,16 +20,16 @@ const ACCOUNTS = 10;
 const RIVALS = 8;
 const WARM_UP_SECONDS = 0.5;
 
-/** How many shards lie between two keys of a call. */
+/** The distance in shards between consecutive keys of a call: 0 for a single-shard call, 1 for a cross-shard call. */
 type Step = 0 | 1;
-/** @param n - counts all calls */
+/** @param n - The sequence number of the call, across all callers. */
 type Call = (step: Step, n: number, caller: number) => Promise<unknown>;
 
 interface Figures {
   readonly rate: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** Processor time of the nodes, for each call. */
+  /** The CPU time of all nodes per call, in microseconds. */
   readonly micros: number;
 }
 
@@ -36,7 +37,7 @@ function keyIn(shard: number, name: string): string {
   return `${shard % NODES.length}/${name}`;
 }
 
-/** One shard for each node to lead. */
+/** Splits the key space into one shard per node, and makes each node the leader of one shard. */
 export async function spread({ client: { cluster } }: ShardedStore): Promise<void> {
   for (let shard = 1; shard < NODES.length; shard++) await cluster.split(keyIn(shard, ''));
   for (const [i, { id }] of (await cluster.shards()).shards.entries()) await cluster.lead(i + 1, { shard: id });
@@ -49,17 +50,18 @@ export async function latency(store: ShardedStore, options: CallOptions): Promis
 
 export async function throughput(store: ShardedStore, options: CallOptions): Promise<Row> {
   const found = await compare(store, options, options.callers, twoPuts(store));
-  const what = `${options.callers} callers: transactions, two shards / one`;
+  const what = `${options.callers} callers: transactions/s, two shards / one`;
   return { ...goal('throughput', what, '×', 0.25, 0.4), ...ratioOf(found, 'rate', '/s') };
 }
 
-/** Of more keys than a client remembers the versions of. */
+/** Reads more distinct keys than the client caches versions for. */
 export function getMany(store: ShardedStore, options: CallOptions): Promise<Row> {
   return readInTurn(store, options, 3_000, 'three keys');
 }
 
+/** Reads the same few keys repeatedly, so that the client has their versions cached. */
 export function getManyAgain(store: ShardedStore, options: CallOptions): Promise<Row> {
-  return readInTurn(store, options, NODES.length, 'three keys that were read lately');
+  return readInTurn(store, options, NODES.length, 'three recently read keys');
 }
 
 async function readInTurn(store: ShardedStore, options: CallOptions, sets: number, what: string): Promise<Row> {
@@ -72,7 +74,7 @@ async function readInTurn(store: ShardedStore, options: CallOptions, sets: numbe
   return { ...goal('getMany', `${what}: p50, three shards / one`, '×', 2.5, 2), ...ratioOf(found, 'p50Ms', ' ms') };
 }
 
-/** Transfers between few accounts, by clients with one call at a time. */
+/** Measures transfers between a few accounts, by clients that each have one transaction in flight. */
 export async function contended(store: ShardedStore, options: CallOptions): Promise<string> {
   const connect = (): Promise<Client> => Client.connect(store.cluster.endpoints, { timeoutMs: PATIENCE_MS });
   const clients = await Promise.all(Array.from({ length: RIVALS }, connect));
@@ -87,14 +89,14 @@ export async function contended(store: ShardedStore, options: CallOptions): Prom
       ]);
     });
     const { value, from } = ratioOf(found, 'rate', '/s');
-    const p99 = `p99 ${figure(found.across.p99Ms)} and ${figure(found.within.p99Ms)} ms`;
+    const p99 = `p99 ${figure(found.across.p99Ms)} vs ${figure(found.within.p99Ms)} ms`;
     return `${RIVALS} clients, transfers between ${ACCOUNTS} accounts, three shards / one: ${figure(value)}× (${from}; ${p99})`;
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
   }
 }
 
-/** Without conflicts. All shards have the same share, whatever the step. */
+/** Returns a conflict-free transaction of two puts. The load is spread evenly over the shards with either stride. */
 function twoPuts({ client }: ShardedStore): Call {
   return (step, n) =>
     client.transact([
@@ -106,8 +108,8 @@ function twoPuts({ client }: ShardedStore): Call {
 type Compared = Readonly<Record<'within' | 'across', Figures>>;
 
 function ratioOf({ within, across }: Compared, name: keyof Figures, unit: string): Pick<Row, 'value' | 'from'> {
-  const both = (of: keyof Figures): string => `${figure(across[of])} and ${figure(within[of])}`;
-  return { value: across[name] / within[name], from: `${both(name)}${unit}; nodes ${both('micros')} µs a call` };
+  const both = (of: keyof Figures): string => `${figure(across[of])} vs ${figure(within[of])}`;
+  return { value: across[name] / within[name], from: `${both(name)}${unit}; node CPU ${both('micros')} µs per call` };
 }
 
 async function compare(
@@ -138,6 +140,6 @@ async function compare(
     { name: 'across', measure: () => measure(1, options.seconds) },
   ];
   const { within, across } = await measureInTurns(systems, options.rounds);
-  if (within === undefined || across === undefined) throw new BenchError('nothing was measured');
+  if (within === undefined || across === undefined) throw new BenchError('no measurements were taken');
   return { within: within.median, across: across.median };
 }

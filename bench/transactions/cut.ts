@@ -1,4 +1,4 @@
-// How long writers wait while a scan takes one moment of all shards.
+// Measures how long writes pause while a scan takes a cross-shard snapshot.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { BenchContext, CommonOptions } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
@@ -15,11 +15,11 @@ export interface CutOptions extends CommonOptions {
 }
 
 const WARM_UP_MS = 3_000;
-/** Behind a scan, for the puts that it has held up. */
+/** The wait after each scan, so that the puts that it delayed can complete. */
 const AFTER_MS = 250;
 const CUTS_A_SECOND = 3;
 
-/** The pause is the time of the slowest put. Scans without a snapshot, in turns, show how much of it is not the cut's. */
+/** Reports the latency of the slowest put as the pause. Interleaved scans without a snapshot provide the baseline. */
 export async function cut(store: ShardedStore, options: CutOptions, { note }: BenchContext): Promise<Row> {
   const { shards, rate, rounds, seconds } = options;
   const plan = steadyPlan(rate);
@@ -50,12 +50,12 @@ export async function cut(store: ShardedStore, options: CutOptions, { note }: Be
       { name: 'cuts', measure: () => scan(true) },
     ];
     const { plain, cuts } = await measureInTurns(systems, rounds * seconds * CUTS_A_SECOND);
-    if (failure !== undefined) throw new BenchError(`a put has failed: ${failure}`);
-    if (plain === undefined || cuts === undefined) throw new BenchError('nothing was measured');
+    if (failure !== undefined) throw new BenchError(`a put failed: ${failure}`);
+    if (plain === undefined || cuts === undefined) throw new BenchError('no measurements were taken');
     const worst = (of: typeof cuts): number => Math.max(...of.rounds.map((each) => each.longestMs));
     const from = [
-      `worst of ${cuts.rounds.length} cuts, median ${figure(cuts.median.longestMs)} ms`,
-      `without a cut ${figure(worst(plain))} and ${figure(plain.median.longestMs)} ms`,
+      `worst of ${cuts.rounds.length} snapshots, median ${figure(cuts.median.longestMs)} ms`,
+      `without a snapshot: worst ${figure(worst(plain))} ms, median ${figure(plain.median.longestMs)} ms`,
       `first page after ${figure(cuts.median.scanMs)} ms`,
     ].join('; ');
     return {

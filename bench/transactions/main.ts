@@ -1,4 +1,4 @@
-// npm run bench:transactions: what a call costs when its keys are in several shards, against the same call within one.
+// npm run bench:transactions: compares calls whose keys span several shards with the same calls within one shard.
 import { type BenchContext, benchCommand, runBench, startedAs, wholeNumber } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
@@ -26,11 +26,11 @@ async function bench(options: CallOptions & CutOptions, context: BenchContext): 
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const about = 'what a call costs when its keys are in several shards';
+  const about = 'measure the overhead of calls whose keys span several shards';
   const command = benchCommand('transactions', about, PARTS, { rounds: 3, seconds: 1 })
-    .option('--callers <number>', 'at once, for the throughput', wholeNumber(1, 100_000), 1_000)
-    .option('--shards <number>', 'of a cut', wholeNumber(2, 1_000), 64)
-    .option('--rate <number>', 'puts a second beside a cut', wholeNumber(1), 5_000);
+    .option('--callers <number>', 'number of concurrent callers in the throughput case', wholeNumber(1, 100_000), 1_000)
+    .option('--shards <number>', 'number of shards in the cross-shard snapshot case', wholeNumber(2, 1_000), 64)
+    .option('--rate <number>', 'puts per second in the cross-shard snapshot case', wholeNumber(1), 5_000);
   return runBench(command, argv, bench);
 }
 

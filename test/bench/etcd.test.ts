@@ -82,7 +82,7 @@ test('a row has the results of both systems and the ratio of eraft to etcd', () 
   assert.equal(row.ratios.opsPerSecond, 8);
   assert.equal(row.eraft.opsPerSecond, 120_000);
   assert.ok(!('eraftOnUws' in row));
-  assert.match(renderRows([row], 'uws'), /^ {17}eraft \/ etcd {4}8\.00× {3}1\.00× /m);
+  assert.match(renderRows([row], 'uws'), /^ {21}eraft \/ etcd {4}8\.00× {3}1\.00× /m);
 });
 
 test('with the ws backend, a row also compares it with uWebSockets.js', () => {

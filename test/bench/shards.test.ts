@@ -27,12 +27,12 @@ test('a short run reports a finite value for every goal', async () => {
 
 test('a value is rated by whether it reaches the target, only the minimum, or neither', () => {
   const rows = [1, 0.8, 0.5].map((value) => rowOf('loadThroughput', value, ''));
-  assert.deepEqual(rows.map(verdictOf), ['aim', 'floor', 'missed']);
+  assert.deepEqual(rows.map(verdictOf), ['target', 'acceptable', 'missed']);
   assert.deepEqual(
     [10, 30, 60].map((ms) => verdictOf(rowOf('splitGap', ms, ''))),
-    ['aim', 'floor', 'missed'],
+    ['target', 'acceptable', 'missed'],
   );
-  assert.match(render(rows.slice(1, 2)), /0\.800× +≥ 0\.7× +≥ 0\.95× +floor/);
+  assert.match(render(rows.slice(1, 2)), /0\.800× +≥ 0\.7× +≥ 0\.95× +acceptable/);
 });
 
 test('invalid options exit with code 2 before any process is started', async () => {

@@ -87,8 +87,8 @@ test('in the overall verdict drift takes precedence, and a run that did not sust
   assert.equal(overall(of('steady', 'steady'), held), 'steady');
   assert.equal(overall(of('steady', 'drift'), { ...held, errors: 1 }), 'drift');
   assert.equal(overall(of('steady', 'too short'), held), 'too short');
-  assert.equal(overall(of('steady'), { ...held, errors: 1 }), 'not held');
-  assert.equal(overall(of('steady'), { ...held, perSecond: [1_000, 900] }), 'not held');
+  assert.equal(overall(of('steady'), { ...held, errors: 1 }), 'load not sustained');
+  assert.equal(overall(of('steady'), { ...held, perSecond: [1_000, 900] }), 'load not sustained');
 });
 
 test('warm-up periods are excluded from the series', () => {

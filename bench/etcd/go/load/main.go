@@ -1,4 +1,4 @@
-// Command load is etcd's own load tool, `benchmark`, as it is published.
+// Command load is etcd's unmodified `benchmark` tool.
 package main
 
 import (
@@ -8,7 +8,7 @@ import (
 )
 
 func main() {
-	if cmd.RootCmd.Execute() != nil { // it has said why
+	if cmd.RootCmd.Execute() != nil { // Execute has already printed the error.
 		os.Exit(1)
 	}
 }

@@ -1,4 +1,4 @@
-// Command server is the etcd server as it is published, built through the module proxy.
+// Command server is the unmodified etcd server, built through the Go module proxy.
 package main
 
 import (

@@ -1,7 +1,7 @@
-// Command writes puts keys into etcd at a steady rate, through etcd's own client, whatever becomes of the members.
+// Command writes puts keys into etcd at a steady rate through etcd's Go client, while members fail.
 //
-// For each line that it reads it prints one, as JSON: what it has seen since the line before. It ends with its input.
-// build/bench/failover/eraft-writes.js does the same to eraft.
+// For each line on standard input, it prints the statistics since the previous line as JSON. It exits when its input
+// closes. bench/failover/eraft-writes.ts does the same for eraft.
 package main
 
 import (
@@ -20,61 +20,63 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// seen is what a line tells. Times are in milliseconds.
-type seen struct {
+// writerStats is the content of one output line.
+type writerStats struct {
 	Completed int            `json:"completed"`
 	Errors    map[string]int `json:"errors"`
-	// LongestMs is the longest time without a completed write; it may have begun before, and may go on.
+	// LongestMs is the longest time without a completed write. The gap may have started before this interval, and may
+	// still be open.
 	LongestMs float64 `json:"longestMs"`
 }
 
-type watch struct {
+// gapTracker tracks the longest time between completed writes, and counts errors by gRPC status code.
+type gapTracker struct {
 	sync.Mutex
-	since seen
-	last  time.Time
+	stats           writerStats
+	lastCompletedAt time.Time
 }
 
-func newWatch() *watch {
-	return &watch{since: seen{Errors: map[string]int{}}, last: time.Now()}
+func newGapTracker() *gapTracker {
+	return &gapTracker{stats: writerStats{Errors: map[string]int{}}, lastCompletedAt: time.Now()}
 }
 
-func (w *watch) done(err error) {
-	w.Lock()
-	defer w.Unlock()
+func (t *gapTracker) record(err error) {
+	t.Lock()
+	defer t.Unlock()
 	if err != nil {
-		w.since.Errors[status.Code(err).String()]++
+		t.stats.Errors[status.Code(err).String()]++
 		return
 	}
-	w.since.Completed++
-	w.silence()
-	w.last = time.Now()
+	t.stats.Completed++
+	t.updateLongestGap()
+	t.lastCompletedAt = time.Now()
 }
 
-func (w *watch) silence() {
-	w.since.LongestMs = max(w.since.LongestMs, time.Since(w.last).Seconds()*1_000)
+func (t *gapTracker) updateLongestGap() {
+	t.stats.LongestMs = max(t.stats.LongestMs, time.Since(t.lastCompletedAt).Seconds()*1_000)
 }
 
-func (w *watch) take() seen {
-	w.Lock()
-	defer w.Unlock()
-	w.silence()
-	taken := w.since
-	w.since = seen{Errors: map[string]int{}}
-	return taken
+func (t *gapTracker) takeStats() writerStats {
+	t.Lock()
+	defer t.Unlock()
+	t.updateLongestGap()
+	stats := t.stats
+	t.stats = writerStats{Errors: map[string]int{}}
+	return stats
 }
 
 func main() {
-	endpoints := flag.String("endpoints", "", "host:port, with commas between")
-	rate := flag.Int("rate", 1_000, "puts a second")
-	clients := flag.Int("clients", 8, "that share them")
-	outstanding := flag.Int("outstanding", 10_000, "puts without an answer, at most")
-	keys := flag.Int("keys", 10_000, "to choose from")
-	valueBytes := flag.Int("value-bytes", 256, "of each value")
-	timeout := flag.Duration("timeout", 30*time.Second, "of each put")
+	endpoints := flag.String("endpoints", "", "comma-separated host:port addresses")
+	rate := flag.Int("rate", 1_000, "puts per second")
+	clients := flag.Int("clients", 8, "number of clients that share the load")
+	outstanding := flag.Int("outstanding", 10_000, "maximum number of puts in flight")
+	keys := flag.Int("keys", 10_000, "number of distinct keys")
+	valueBytes := flag.Int("value-bytes", 256, "size of each value")
+	timeout := flag.Duration("timeout", 30*time.Second, "timeout of each put")
 	flag.Parse()
 
-	stores := make([]*clientv3.Client, *clients)
-	for i := range stores {
+	connections := make([]*clientv3.Client, *clients)
+	for i := range connections {
 		client, err := clientv3.New(clientv3.Config{
 			Endpoints:   strings.Split(*endpoints, ","),
 			DialTimeout: 5 * time.Second,
@@ -83,42 +85,42 @@ func main() {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
-		stores[i] = client
+		connections[i] = client
 	}
 	value := strings.Repeat("v", *valueBytes)
-	w := newWatch()
+	tracker := newGapTracker()
 	put := func(client *clientv3.Client, key string) {
 		ctx, cancel := context.WithTimeout(context.Background(), *timeout)
 		defer cancel()
 		_, err := client.Put(ctx, key, value)
-		w.done(err)
+		tracker.record(err)
 	}
 	go schedule(*rate, *outstanding, func(i int) {
-		put(stores[i%len(stores)], fmt.Sprintf("%08d", rand.Intn(*keys)))
+		put(connections[i%len(connections)], fmt.Sprintf("%08d", rand.Intn(*keys)))
 	})
 
 	lines := bufio.NewScanner(os.Stdin)
-	answers := json.NewEncoder(os.Stdout)
+	output := json.NewEncoder(os.Stdout)
 	for lines.Scan() {
-		if err := answers.Encode(w.take()); err != nil {
+		if err := output.Encode(tracker.takeStats()); err != nil {
 			os.Exit(1)
 		}
 	}
 }
 
-// schedule is an open loop: operation i is due at start + i / rate, whatever became of those before.
-func schedule(rate, outstandingMax int, operate func(i int)) {
-	free := make(chan struct{}, outstandingMax)
+// schedule runs an open loop: operation i starts at start + i / rate, even if earlier operations are still in flight.
+func schedule(rate, outstandingMax int, runOperation func(i int)) {
+	slots := make(chan struct{}, outstandingMax)
 	start := time.Now()
-	begun := 0
+	issued := 0
 	for range time.Tick(time.Millisecond) {
 		due := int(time.Since(start).Seconds()*float64(rate)) + 1
-		for ; begun < due; begun++ {
-			free <- struct{}{}
+		for ; issued < due; issued++ {
+			slots <- struct{}{}
 			go func(i int) {
-				defer func() { <-free }()
-				operate(i)
-			}(begun)
+				defer func() { <-slots }()
+				runOperation(i)
+			}(issued)
 		}
 	}
 }
